@@ -92,10 +92,10 @@ linters:
             - "!**/config/kubelet/kernel_linux.go"
             - "!**/fsstats/**"
             - "!**/internal/daemon/handover/**"
-            - "!**/internal/disks/kernel_linux.go"
-            - "!**/internal/inpod/**"
-            - "!**/internal/kernellimits/inotify.go"
-            - "!**/internal/statefile/**"
+            - "!**/internal/install/disks/kernel_linux.go"
+            - "!**/internal/lib/inpod/**"
+            - "!**/internal/node/kernellimits/inotify.go"
+            - "!**/internal/lib/statefile/**"
             - "!**/internal/crio/rootbind/**"
             - "!**/proxy/unixsock/**"
             - "!**/snapshot/split/boltfile/**"
@@ -177,16 +177,19 @@ linters:
         # match by prefix unless they end in $. No entry may be a prefix of another in its list: depguard tries only the nearest.
         daemon:
           list-mode: lax
-          files: ["!**/cmd/cleave/*.go", "!**/internal/daemon/**", "!$test"]
+          files: ["!**/cmd/cleave/*.go", "!**/internal/daemon/*.go", "!**/internal/daemon/{handover,supervision}/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/internal/daemon/logger
+            - github.com/cleave-cri/cleave/internal/daemon/reclaiming
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/daemon, desc: only cmd imports the wiring}
         services:
           list-mode: lax
-          files: ["!**/cmd/cleave/*.go", "!**/internal/daemon/**", "!**/internal/checks/**", "!**/internal/inspect/**", "!$test"]
+          files: ["!**/cmd/cleave/*.go", "!**/internal/daemon/*.go", "!**/internal/checks/**", "!**/internal/api/inspect/**", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/checks, desc: arrows point down}
-            - {pkg: github.com/cleave-cri/cleave/internal/inspect, desc: arrows point down}
-            - {pkg: github.com/cleave-cri/cleave/internal/reclaiming, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/api/inspect, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/daemon/reclaiming, desc: arrows point down}
         view:
           # Nothing that acts imports it: only the commands, the wiring, and what answers questions.
           list-mode: lax
@@ -194,37 +197,40 @@ linters:
             - "!**/cmd/cleave/*.go"
             - "!**/internal/daemon/*.go"
             - "!**/internal/checks/**"
-            - "!**/internal/inspect/**"
+            - "!**/internal/api/inspect/**"
             - "!**/internal/view/**"
             - "!**/lab/**"
             - "!**/integration/**"
             - "!$test"
+          allow: # the simulator's results, as text and as a page
+            - github.com/cleave-cri/cleave/internal/view/outcome
+            - github.com/cleave-cri/cleave/internal/view/webpage
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/view, desc: it only prints; ask internal/assessment}
         assessment:
           # It is pure, and the plugin builds it for every system.
           list-mode: lax
-          files: ["**/internal/assessment/*.go", "**/internal/history/*.go", "!$test"]
+          files: ["**/internal/assessment/*.go", "**/internal/assessment/history/*.go", "!$test"]
           allow:
             - github.com/cleave-cri/cleave/engine$
-            - github.com/cleave-cri/cleave/internal/clamp
-            - github.com/cleave-cri/cleave/internal/history$
-            - github.com/cleave-cri/cleave/internal/page
+            - github.com/cleave-cri/cleave/internal/lib/clamp
+            - github.com/cleave-cri/cleave/internal/assessment/history$
+            - github.com/cleave-cri/cleave/internal/lib/termtext
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: it gets its facts as values}
             - {pkg: os, desc: it does no I/O}
         episode:
           # The plugin builds it for every system. Only its package journal runs on nodes alone.
           list-mode: lax
-          files: ["**/internal/episode/**", "!**/internal/episode/journal/**", "!$test"]
+          files: ["**/internal/assessment/episode/**", "!**/internal/assessment/episode/journal/**", "!$test"]
           allow:
             - github.com/cleave-cri/cleave/engine$
-            - github.com/cleave-cri/cleave/internal/assessment
-            - github.com/cleave-cri/cleave/internal/clamp
-            - github.com/cleave-cri/cleave/internal/episode$
-            - github.com/cleave-cri/cleave/internal/history$
-            - github.com/cleave-cri/cleave/internal/page
-            - github.com/cleave-cri/cleave/internal/workload
+            - github.com/cleave-cri/cleave/internal/assessment$
+            - github.com/cleave-cri/cleave/internal/lib/clamp
+            - github.com/cleave-cri/cleave/internal/assessment/episode$
+            - github.com/cleave-cri/cleave/internal/assessment/history$
+            - github.com/cleave-cri/cleave/internal/lib/termtext
+            - github.com/cleave-cri/cleave/internal/lib/workload
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: it gets its facts as values}
             - {pkg: os, desc: it reads nothing on this machine}
@@ -234,16 +240,14 @@ linters:
             - "**/internal/node/**"
             - "**/internal/evict/**"
             - "**/internal/crio/**"
-            - "**/internal/disks/**"
             - "**/internal/install/**"
             - "**/internal/snapshotter/**"
-            - "**/internal/store/**"
-            - "**/internal/api/**"
+            - "**/internal/api/*.go"
             - "!$test"
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/garbage, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/rollout, desc: arrows point down}
-            - {pkg: github.com/cleave-cri/cleave/internal/install, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/install$, desc: arrows point down}
         garbage:
           list-mode: lax
           files: ["**/internal/garbage/**", "!$test"]
@@ -259,14 +263,15 @@ linters:
             - "**/internal/crio/**"
             - "**/internal/install/**"
             - "**/internal/snapshotter/**"
-            - "**/internal/store/**"
-            - "**/internal/api/**"
+            - "**/internal/api/*.go"
             - "!$test"
+          allow:
+            - github.com/cleave-cri/cleave/internal/evict/admission
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/evict, desc: they meet in the daemon}
         beside-crio:
           list-mode: lax
-          files: ["**/internal/node/**", "**/internal/evict/**", "**/internal/snapshotter/**", "**/internal/store/**", "**/internal/api/**", "!$test"]
+          files: ["**/internal/node/**", "**/internal/evict/**", "**/internal/snapshotter/**", "**/internal/api/*.go", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/crio, desc: they meet in the daemon}
         parts:
@@ -281,30 +286,30 @@ linters:
             - "**/explain/**"
             - "**/simulate/**"
             - "**/systemd/**"
-            - "**/internal/flight/**"
-            - "**/internal/history/**"
-            - "**/internal/outcome/**"
-            - "**/internal/report/**"
+            - "**/internal/evict/flight/**"
+            - "**/internal/assessment/history/**"
+            - "**/internal/view/outcome/**"
+            - "**/internal/view/webpage/**"
             - "!**/lab/**"
             - "!**/integration/**"
             - "!$test"
           allow:
-            - github.com/cleave-cri/cleave/internal/assessment
-            - github.com/cleave-cri/cleave/internal/bounded
-            - github.com/cleave-cri/cleave/internal/clamp
-            - github.com/cleave-cri/cleave/internal/enospc$
-            - github.com/cleave-cri/cleave/internal/flight
-            - github.com/cleave-cri/cleave/internal/history
-            - github.com/cleave-cri/cleave/internal/kernelcache
-            - github.com/cleave-cri/cleave/internal/notready
-            - github.com/cleave-cri/cleave/internal/nri
-            - github.com/cleave-cri/cleave/internal/outcome
-            - github.com/cleave-cri/cleave/internal/page
-            - github.com/cleave-cri/cleave/internal/process
-            - github.com/cleave-cri/cleave/internal/report
-            - github.com/cleave-cri/cleave/internal/shell
-            - github.com/cleave-cri/cleave/internal/statefile
-            - github.com/cleave-cri/cleave/internal/workload
+            - github.com/cleave-cri/cleave/internal/assessment$
+            - github.com/cleave-cri/cleave/internal/lib/bounded
+            - github.com/cleave-cri/cleave/internal/lib/clamp
+            - github.com/cleave-cri/cleave/internal/assessment/enospc$
+            - github.com/cleave-cri/cleave/internal/evict/flight
+            - github.com/cleave-cri/cleave/internal/assessment/history
+            - github.com/cleave-cri/cleave/internal/lib/kernelcache
+            - github.com/cleave-cri/cleave/internal/lib/notready
+            - github.com/cleave-cri/cleave/internal/lib/nri
+            - github.com/cleave-cri/cleave/internal/view/outcome
+            - github.com/cleave-cri/cleave/internal/lib/termtext
+            - github.com/cleave-cri/cleave/internal/lib/process
+            - github.com/cleave-cri/cleave/internal/view/webpage
+            - github.com/cleave-cri/cleave/internal/lib/shell
+            - github.com/cleave-cri/cleave/internal/lib/statefile
+            - github.com/cleave-cri/cleave/internal/lib/workload
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal, desc: arrows point down}
         proxy:
@@ -364,7 +369,7 @@ linters:
           list-mode: lax
           files: ["**/systemd/**", "!$test"]
           allow:
-            - github.com/cleave-cri/cleave/internal/statefile
+            - github.com/cleave-cri/cleave/internal/lib/statefile
             - github.com/cleave-cri/cleave/systemd
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: the parts meet below internal}
@@ -375,8 +380,8 @@ linters:
             - $gostd
             - github.com/cleave-cri/cleave/doctor
             - github.com/cleave-cri/cleave/config/strict
-            - github.com/cleave-cri/cleave/internal/shell
-            - github.com/cleave-cri/cleave/internal/process
+            - github.com/cleave-cri/cleave/internal/lib/shell
+            - github.com/cleave-cri/cleave/internal/lib/process
             - github.com/cleave-cri/cleave/systemd/install/endpoint
             - github.com/spf13/pflag
             - go.yaml.in/yaml/v3
@@ -385,23 +390,23 @@ linters:
         kubectl:
           # It runs on laptops too.
           list-mode: lax
-          files: ["**/kubectl/*.go", "**/internal/gateway/*.go", "**/internal/sizing/*.go", "!$test"]
+          files: ["**/kubectl/*.go", "**/internal/api/gateway/*.go", "**/internal/assessment/sizing/*.go", "!$test"]
           allow:
-            - github.com/cleave-cri/cleave/internal/page
-            - github.com/cleave-cri/cleave/internal/clamp
-            - github.com/cleave-cri/cleave/internal/gateway
-            - github.com/cleave-cri/cleave/internal/enospc$
-            - github.com/cleave-cri/cleave/internal/episode$
-            - github.com/cleave-cri/cleave/internal/episode/account
-            - github.com/cleave-cri/cleave/internal/episode/objects
-            - github.com/cleave-cri/cleave/internal/assessment
-            - github.com/cleave-cri/cleave/internal/history$
+            - github.com/cleave-cri/cleave/internal/lib/termtext
+            - github.com/cleave-cri/cleave/internal/lib/clamp
+            - github.com/cleave-cri/cleave/internal/api/gateway
+            - github.com/cleave-cri/cleave/internal/assessment/enospc$
+            - github.com/cleave-cri/cleave/internal/assessment/episode$
+            - github.com/cleave-cri/cleave/internal/assessment/episode/account
+            - github.com/cleave-cri/cleave/internal/assessment/episode/objects
+            - github.com/cleave-cri/cleave/internal/assessment$
+            - github.com/cleave-cri/cleave/internal/assessment/history$
             - github.com/cleave-cri/cleave/engine$
-            - github.com/cleave-cri/cleave/internal/podusage$
-            - github.com/cleave-cri/cleave/internal/shell
-            - github.com/cleave-cri/cleave/internal/sizing
-            - github.com/cleave-cri/cleave/internal/wait
-            - github.com/cleave-cri/cleave/internal/workload
+            - github.com/cleave-cri/cleave/internal/assessment/podusage$
+            - github.com/cleave-cri/cleave/internal/lib/shell
+            - github.com/cleave-cri/cleave/internal/assessment/sizing
+            - github.com/cleave-cri/cleave/internal/lib/wait
+            - github.com/cleave-cri/cleave/internal/lib/workload
             - github.com/cleave-cri/cleave/kube/lease
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: the rest builds for Linux only}
@@ -412,7 +417,7 @@ linters:
             - github.com/cleave-cri/cleave/config/strict
             - github.com/cleave-cri/cleave/docs
             - github.com/cleave-cri/cleave/engine$
-            - github.com/cleave-cri/cleave/internal/clamp
+            - github.com/cleave-cri/cleave/internal/lib/clamp
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: a format does not depend on its users}
         engine:
@@ -443,19 +448,19 @@ linters:
             - "**/systemd/*.go"
             - "**/systemd/activation/**"
             - "**/systemd/notify/**"
-            - "**/internal/bounded/**"
-            - "**/internal/clamp/**"
-            - "**/internal/nri/**"
-            - "**/internal/page/**"
-            - "**/internal/process/**"
-            - "**/internal/shell/**"
-            - "**/internal/statefile/**"
-            - "**/internal/workload/**"
+            - "**/internal/lib/bounded/**"
+            - "**/internal/lib/clamp/**"
+            - "**/internal/lib/nri/**"
+            - "**/internal/lib/termtext/**"
+            - "**/internal/lib/process/**"
+            - "**/internal/lib/shell/**"
+            - "**/internal/lib/statefile/**"
+            - "**/internal/lib/workload/**"
             - "!$test"
           allow:
-            - github.com/cleave-cri/cleave/internal/clamp
+            - github.com/cleave-cri/cleave/internal/lib/clamp
           deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours but internal/clamp}
+            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours but internal/lib/clamp}
   exclusions:
     generated: strict
     rules:
@@ -471,7 +476,7 @@ linters:
       - path: ^engine/([^/]*|control/.*|record/.*|sim/kubelet\.go)$|_test\.go$
         linters: [forbidigo]
         text: decisions are made in engine/control
-      - path-except: ^(cmd|kubectl|web|internal/(view|inspect|checks|gateway|report|fix))/
+      - path-except: ^(cmd|kubectl|web|internal/(view|api/inspect|api/gateway|checks|assessment/fix))/
         linters: [forbidigo]
         text: what prints compares no thresholds
       # older.go reads the thresholds that an older cleave sends as text.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Cause says how much an owner has taken of the filesystem of a record's decision, and what protects it.
@@ -32,7 +32,7 @@ func (t *explainer) grown(g engine.Grower) string {
 	name := map[engine.GrowerKind]string{
 		engine.HostGrower: "usage outside pods", engine.RuntimeGrower: "usage by images and ended pods", engine.EarlierGrower: "data that pods wrote earlier to hostPaths or local volumes",
 	}[g.Kind]
-	text := fmt.Sprintf("%s grew by %s in the last %s", cmp.Or(name, t.name(g.UID)), amount(signal, g.Grown), page.Roughly(t.r.Input.Now.Sub(g.Since).Seconds()))
+	text := fmt.Sprintf("%s grew by %s in the last %s", cmp.Or(name, t.name(g.UID)), amount(signal, g.Grown), termtext.Roughly(t.r.Input.Now.Sub(g.Since).Seconds()))
 	if g.Lasting {
 		text += " in a hostPath or local volume"
 	}

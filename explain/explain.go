@@ -12,7 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // others is how many pods that were not evicted are explained by default.
@@ -292,7 +292,7 @@ func (t *explainer) evictions() {
 		t.say("%s stays (rank %d): %s", t.name(o.UID), j+1, t.why(victim, o, j < i))
 	}
 	if left := len(d.Ranking) - 1 - shown; left > 0 && len(t.only) == 0 {
-		t.say("Not shown: %s; --pod NAME explains one.", page.Count(left, "more pod"))
+		t.say("Not shown: %s; --pod NAME explains one.", termtext.Count(left, "more pod"))
 	}
 	for _, e := range t.r.Evicted {
 		if t.about(e.UID) && e.ExpectedBytes != nil && e.ActualBytes != nil {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/flight"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/evict/flight"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Stdin is the file name that stands for standard input.
@@ -28,7 +28,7 @@ var ErrDifferent = errors.New("this engine decides otherwise")
 // nothing in the file can control the terminal. A truncated record at the end of the file is
 // reported, but is no error.
 func Explain(w io.Writer, file, pod string) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	told := 0
 	err := each(out, file, func(r record.Record, number int) error {
 		sentences := Sentences(r, pod)
@@ -36,10 +36,10 @@ func Explain(w io.Writer, file, pod string) error {
 			if told++; told > 1 {
 				out.Printf("\n")
 			}
-			out.Printf("%d. %s\n", number, page.Name(sentences[0]))
+			out.Printf("%d. %s\n", number, termtext.Name(sentences[0]))
 		}
 		for _, s := range sentences[min(1, len(sentences)):] {
-			out.Printf("   %s\n", page.Name(s))
+			out.Printf("   %s\n", termtext.Name(s))
 		}
 		return nil
 	})
@@ -59,7 +59,7 @@ func about(pod string) string {
 // Replay repeats all decisions of a file and writes the differences of this engine; if there are
 // any the error is ErrDifferent.
 func Replay(w io.Writer, file string) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	seen, records, different, older := 0, 0, 0, 0
 	err := each(out, file, func(r record.Record, number int) error {
 		seen++
@@ -76,10 +76,10 @@ func Replay(w io.Writer, file string) error {
 		}
 		if len(differences) > 0 {
 			different++
-			out.Printf("record %d, engine %d, %s: %d differences\n", number, r.Engine, page.Name(r.Decider), len(differences))
+			out.Printf("record %d, engine %d, %s: %d differences\n", number, r.Engine, termtext.Name(r.Decider), len(differences))
 		}
 		for _, d := range differences {
-			out.Printf("  %s\n", page.Name(fmt.Sprint(d)))
+			out.Printf("  %s\n", termtext.Name(fmt.Sprint(d)))
 		}
 		return nil
 	})
@@ -100,7 +100,7 @@ func Replay(w io.Writer, file string) error {
 }
 
 // each reads a file record by record, and numbers them from 1.
-func each(out *page.Writer, file string, visit func(r record.Record, number int) error) error {
+func each(out *termtext.Writer, file string, visit func(r record.Record, number int) error) error {
 	f := os.Stdin
 	if file == Stdin {
 		file = "standard input"

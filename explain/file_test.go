@@ -13,7 +13,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/evict/flight"
 )
 
 // replayed is what Replay writes about a file with this text, and its error.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Event is one event or decision.
@@ -90,7 +90,7 @@ func ReadTimeline(file string, since time.Time, pod string) (Timeline, error) {
 // VisitTimeline is [ReadTimeline] that also visits each record: a pipe can be read only once.
 func VisitTimeline(file string, since time.Time, pod string, visit func(record.Record)) (t Timeline, _ error) {
 	var note strings.Builder
-	err := each(page.NewWriter(&note), file, func(r record.Record, _ int) error {
+	err := each(termtext.NewWriter(&note), file, func(r record.Record, _ int) error {
 		visit(r)
 		for _, e := range Events(r) {
 			if e.concerns(since, pod) {
@@ -361,7 +361,7 @@ func (e Event) concerns(since time.Time, pod string) bool {
 // WriteText prints a timeline in readable form. It may contain text from API servers, runtimes and
 // foreign files: none of that can start a new line or control the terminal.
 func (t Timeline) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	if len(t.Events) == 0 {
 		out.Printf("No events found.\n")
 	}
@@ -375,10 +375,10 @@ func (t Timeline) WriteText(w io.Writer, _ time.Time) error {
 		if who := cmp.Or(e.Pod, e.UID); who != "" {
 			what = who + " " + what
 		}
-		out.Printf("%-20s  %-9s  %s\n", at, page.Name(e.What), page.Name(what))
+		out.Printf("%-20s  %-9s  %s\n", at, termtext.Name(e.What), termtext.Name(what))
 	}
 	if t.Note != "" {
-		out.Printf("! %s\n", page.Name(t.Note))
+		out.Printf("! %s\n", termtext.Name(t.Note))
 	}
 	return out.Err()
 }

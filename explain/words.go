@@ -11,14 +11,14 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // amount formats a number in a signal's unit.
 func amount(s engine.Signal, n int64) string {
 	switch s.Resource() {
 	case engine.Inodes:
-		return page.Count(n, "inode")
+		return termtext.Count(n, "inode")
 	case engine.PIDs:
 		return fmt.Sprintf("%d processes", n)
 	default:
@@ -30,7 +30,7 @@ func amount(s engine.Signal, n int64) string {
 }
 
 // size formats bytes; less than none are none.
-func size(bytes int64) string { return page.Bytes(uint64(max(0, bytes))) }
+func size(bytes int64) string { return termtext.Bytes(uint64(max(0, bytes))) }
 
 // figure is an amount in a sentence that has named inodes or processes before.
 func figure(s engine.Signal, n int64) string {
@@ -125,7 +125,7 @@ func situation(r record.Record) string {
 	case engine.Pressure, engine.Foreseen:
 		return shortage(r)
 	case engine.OverLimit:
-		return page.Count(len(d.Limits), "pod") + " exceeded a storage limit"
+		return termtext.Count(len(d.Limits), "pod") + " exceeded a storage limit"
 	default:
 		return Outcome(d.Outcome)
 	}
@@ -252,7 +252,7 @@ func RateLimit(b engine.Bar) string {
 	if b.Node {
 		of = "this node"
 	}
-	return fmt.Sprintf("%s of %s evicted in the last hour, the next not before %s", page.Count(b.Went, "pod"), of, b.Until.UTC().Format(time.TimeOnly))
+	return fmt.Sprintf("%s of %s evicted in the last hour, the next not before %s", termtext.Count(b.Went, "pod"), of, b.Until.UTC().Format(time.TimeOnly))
 }
 
 // OverLimit says which of its own limits an evicted pod exceeds.

@@ -26,7 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/garbage/orphans"
-	"github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/node/store"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/need"

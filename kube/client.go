@@ -23,7 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
 
-	"github.com/cleave-cri/cleave/internal/bounded"
+	"github.com/cleave-cri/cleave/internal/lib/bounded"
 )
 
 const (

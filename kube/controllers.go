@@ -6,7 +6,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/cleave-cri/cleave/internal/workload"
+	"github.com/cleave-cri/cleave/internal/lib/workload"
 )
 
 // Controller is an object in a pod's namespace that controls the pod, directly or through another.

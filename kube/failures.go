@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/cleave-cri/cleave/internal/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 )
 
 // failures are [Pod.Failures]. A pod that has ended or is being deleted waits for nothing, whatever its status has kept.

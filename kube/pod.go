@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 )
 
 // Pod is the part of a pod's specification that decisions need, as allocated (SYN-4). A Pod from a

@@ -3,7 +3,7 @@ package kubectl
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 )
 
 // advice words the answers of a pod for where the plugin runs.

@@ -15,7 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
 )
 
 // triedImages is how many images of each kind are tried.

@@ -17,9 +17,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 const (
@@ -162,7 +162,7 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 			case n.PressureUnknown && i == 0 && state == calmState:
 				state = "not short, DiskPressure unknown"
 			}
-			amount, threshold := page.Bytes, "none"
+			amount, threshold := termtext.Bytes, "none"
 			if d.Inodes {
 				amount = func(n uint64) string { return strconv.FormatUint(n, 10) + " inodes" }
 			}
@@ -173,7 +173,7 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 				threshold = "unknown, by default " + threshold
 			}
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-				n.Name, page.Name(d.Device), state, amount(d.Available), amount(d.Capacity), threshold, page.Name(cmp.Or(d.Largest, "-")), page.Name(d.Holds))
+				n.Name, termtext.Name(d.Device), state, amount(d.Available), amount(d.Capacity), threshold, termtext.Name(cmp.Or(d.Largest, "-")), termtext.Name(d.Holds))
 		}
 	}
 	err := table.Flush()
@@ -214,11 +214,11 @@ func stateOf(d gateway.Disk) string {
 	case d.Failing:
 		return "FAILING"
 	case d.HeldPods > 0:
-		return "HOLDS " + page.Count(d.HeldPods, "pod")
+		return "HOLDS " + termtext.Count(d.HeldPods, "pod")
 	case d.ShortInSeconds == nil:
 		return calmState
 	case d.Grower == "":
-		return "short in " + page.Roughly(*d.ShortInSeconds)
+		return "short in " + termtext.Roughly(*d.ShortInSeconds)
 	}
-	return fmt.Sprintf("short in %s (%s)", page.Roughly(*d.ShortInSeconds), page.Name(d.Grower))
+	return fmt.Sprintf("short in %s (%s)", termtext.Roughly(*d.ShortInSeconds), termtext.Name(d.Grower))
 }

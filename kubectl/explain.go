@@ -12,11 +12,11 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/cleave-cri/cleave/internal/episode"
-	"github.com/cleave-cri/cleave/internal/episode/account"
-	"github.com/cleave-cri/cleave/internal/episode/objects"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/objects"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Explained is the JSON of [Cluster.Explain].
@@ -44,7 +44,7 @@ func (c *Cluster) Explain(ctx context.Context, w io.Writer, p Pod) error {
 	case p.Node != "" && c.JSON:
 		err = c.addNode(ctx, &f, p.Node, name, true)
 	case p.Node == "" && i < 0 && len(evictedLike(f, p)) > 0:
-		err = fmt.Errorf("namespace %s %w %s: name one of those that were evicted there, such as %s", p.Namespace, errNoPod, p.Name, page.Name(account.Pods(evictedLike(f, p), 3)))
+		err = fmt.Errorf("namespace %s %w %s: name one of those that were evicted there, such as %s", p.Namespace, errNoPod, p.Name, termtext.Name(account.Pods(evictedLike(f, p), 3)))
 	case p.Node == "" && i < 0:
 		err = fmt.Errorf("namespace %s %w %s, and no event of its eviction, which lasts an hour: name its namespace with -n, or with --node the node whose journal may have it", p.Namespace, errNoPod, p.Name)
 	default:
@@ -54,7 +54,7 @@ func (c *Cluster) Explain(ctx context.Context, w io.Writer, p Pod) error {
 		return err
 	}
 	if accounts = account.Of(f, name); c.JSON {
-		return page.JSON(w, Explained{append(account.Accounts{}, accounts...)})
+		return termtext.JSON(w, Explained{append(account.Accounts{}, accounts...)})
 	}
 	if len(accounts) > 0 {
 		if i >= 0 && !present.Ended() && present.UID != accounts.Main().UID {

@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/cleave-cri/cleave/internal/enospc"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // failingNodes are those on which a pending pod waits for lack of space; none for a user who may not list all pods.
@@ -48,7 +48,7 @@ func (c *Cluster) writeState(ctx context.Context, w io.Writer, p Pod, mayNot boo
 	name, state := p.Namespace+"/"+p.Name, string(pod.Status.Phase)
 	for _, condition := range pod.Status.Conditions {
 		if condition.Type == corev1.PodScheduled && condition.Status == corev1.ConditionFalse && condition.Message != "" {
-			fmt.Fprintf(w, "%s was not evicted: it is on no node yet. The scheduler says: %s\n", name, page.Name(condition.Message))
+			fmt.Fprintf(w, "%s was not evicted: it is on no node yet. The scheduler says: %s\n", name, termtext.Name(condition.Message))
 			if strings.Contains(condition.Message, "Insufficient ephemeral-storage") {
 				fmt.Fprintln(w, "Lower its request of ephemeral-storage, or keep its data in a PersistentVolumeClaim.")
 			}
@@ -57,7 +57,7 @@ func (c *Cluster) writeState(ctx context.Context, w io.Writer, p Pod, mayNot boo
 	}
 	for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		if waits := status.State.Waiting; waits != nil && waits.Reason != "" {
-			state = "in " + page.Name(waits.Reason)
+			state = "in " + termtext.Name(waits.Reason)
 		}
 		f, ok := enospc.Of(p.Namespace, p.Name, status)
 		if !ok || !f.Current(time.Now()) || pod.DeletionTimestamp != nil {
@@ -69,7 +69,7 @@ func (c *Cluster) writeState(ctx context.Context, w io.Writer, p Pod, mayNot boo
 			f.Lacks = enospc.InOutput(string(log))
 		}
 		if f.Lacks != "" {
-			fmt.Fprintf(w, "%s.\n`cleave` on its node %s says what has run out there, and what to do.\n", f.Text(time.Now()), page.Name(pod.Spec.NodeName))
+			fmt.Fprintf(w, "%s.\n`cleave` on its node %s says what has run out there, and what to do.\n", f.Text(time.Now()), termtext.Name(pod.Spec.NodeName))
 			return true
 		}
 	}

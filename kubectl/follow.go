@@ -9,8 +9,8 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 const (

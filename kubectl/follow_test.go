@@ -17,8 +17,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/tcpport"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/tcpport"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/internal/view/live"

@@ -12,9 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/podusage"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // PodUsage is the disk usage of a pod on a node.
@@ -86,7 +86,7 @@ func (c *Cluster) mergePods(nodes []*nodePods, namespace string) PodUsages {
 		}
 	}
 	if kubelets > 0 {
-		fmt.Fprintf(c.Debug.Notice, "For %s these are the kubelet's figures, which may be two minutes old. HELD and CLAIMS need cleave's chart.\n", page.Count(kubelets, "node"))
+		fmt.Fprintf(c.Debug.Notice, "For %s these are the kubelet's figures, which may be two minutes old. HELD and CLAIMS need cleave's chart.\n", termtext.Count(kubelets, "node"))
 	}
 	return out
 }

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/podusage"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 )
 
 // podSpec is what a pod's spec says about disks.

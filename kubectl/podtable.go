@@ -8,8 +8,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/podusage"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // PodUsages is the answer of `kubectl cleave pods`.
@@ -58,7 +58,7 @@ func bytesCell(n *uint64, otherwise string) string {
 	if n == nil {
 		return otherwise
 	}
-	return page.Bytes(*n)
+	return termtext.Bytes(*n)
 }
 
 func inodesCell(n *uint64) string {
@@ -86,7 +86,7 @@ func (p PodUsage) limitCell() string {
 	l := p.Limits[0]
 	cell := fmt.Sprintf("%.0f%%", 100*l.Ratio())
 	if l.Kind != podusage.PodLimit {
-		cell += " (" + page.Name(l.Kind+" "+l.Name) + ")"
+		cell += " (" + termtext.Name(l.Kind+" "+l.Name) + ")"
 	}
 	return cell
 }
@@ -104,9 +104,9 @@ func (p PodUsage) claimsCell() string {
 	case known == 0:
 		return unknownCell
 	case known < len(p.Claims):
-		return page.Bytes(p.claimBytes()) + " + " + unknownCell
+		return termtext.Bytes(p.claimBytes()) + " + " + unknownCell
 	}
-	return page.Bytes(p.claimBytes())
+	return termtext.Bytes(p.claimBytes())
 }
 
 // WriteText writes a line for each pod, or with volumes for each of their emptyDirs and claims.
@@ -124,7 +124,7 @@ func (pods PodUsages) WriteText(w io.Writer, namespaces, volumes bool) error {
 	}
 	row("NAMESPACE", "NAME", "EPHEMERAL", "INODES", "REQUEST", "LIMIT", "NEAREST LIMIT", "HELD", "CLAIMS", "NODE")
 	for _, p := range pods {
-		row(page.Name(p.Namespace), page.Name(p.Name), bytesCell(p.UsedBytes, unknownCell), inodesCell(p.UsedInodes), bytesCell(p.RequestBytes, p.unsetCell()),
+		row(termtext.Name(p.Namespace), termtext.Name(p.Name), bytesCell(p.UsedBytes, unknownCell), inodesCell(p.UsedInodes), bytesCell(p.RequestBytes, p.unsetCell()),
 			bytesCell(p.LimitBytes, p.unsetCell()), p.limitCell(), bytesCell(p.HeldBytes, unknownCell), p.claimsCell(), p.Node)
 	}
 	return table.Flush()
@@ -135,7 +135,7 @@ func (pods PodUsages) volumeRows(row func(...string)) {
 	for _, p := range pods {
 		rows := func(kind string, list []podusage.Volume, noSize string) {
 			for _, v := range list {
-				row(page.Name(p.Namespace), page.Name(p.Name), kind, page.Name(v.Name), bytesCell(v.UsedBytes, unknownCell), inodesCell(v.UsedInodes), bytesCell(v.SizeBytes, noSize), p.Node)
+				row(termtext.Name(p.Namespace), termtext.Name(p.Name), kind, termtext.Name(v.Name), bytesCell(v.UsedBytes, unknownCell), inodesCell(v.UsedInodes), bytesCell(v.SizeBytes, noSize), p.Node)
 			}
 		}
 		rows("emptyDir", p.EmptyDirs, p.unsetCell())

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 )
 
 // outcomeWithin is how long the outcome of a prune is still waited for after Ctrl-C, or after the pod's last answer.

@@ -14,10 +14,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/sizing"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/sizing"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Requests is the answer of `kubectl cleave requests`.
@@ -137,7 +137,7 @@ func (s *survey) readUsage(ctx context.Context, c *Cluster) error {
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		n := nodes[name]
 		if n.err != nil {
-			silent, s.Incomplete = append(silent, name+": "+page.Name(n.err.Error())), s.Incomplete || n.gateway != nil
+			silent, s.Incomplete = append(silent, name+": "+termtext.Name(n.err.Error())), s.Incomplete || n.gateway != nil
 		}
 		if n.usage.Workloads != nil {
 			s.Usage[name] = n.usage

@@ -7,14 +7,14 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/sizing"
+	"github.com/cleave-cri/cleave/internal/assessment/sizing"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // WriteText writes a line for each workload, what to know about them, and the commands.
 func (r Requests) WriteText(w io.Writer, namespaces bool) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	row := func(cells ...string) {
 		if !namespaces {
@@ -25,12 +25,12 @@ func (r Requests) WriteText(w io.Writer, namespaces bool) error {
 	row("NAMESPACE", "WORKLOAD", "PODS", "PEAK", "OBSERVED", "REQUEST", "LIMIT", "STATE")
 	var notes, commands []string
 	for _, x := range r.Workloads {
-		name := page.Name(strings.ToLower(x.Kind) + "/" + x.Name)
+		name := termtext.Name(strings.ToLower(x.Kind) + "/" + x.Name)
 		peak, observed := x.usageCells()
 		request, limit := x.resourceCells()
-		row(page.Name(x.Namespace), name, fmt.Sprint(x.Pods), peak, observed, request, limit, x.stateCell())
+		row(termtext.Name(x.Namespace), name, fmt.Sprint(x.Pods), peak, observed, request, limit, x.stateCell())
 		if namespaces {
-			name += " in " + page.Name(x.Namespace)
+			name += " in " + termtext.Name(x.Namespace)
 		}
 		notes = append(notes, x.notes(name)...)
 		if x.Command != "" {
@@ -58,11 +58,11 @@ func (x Request) usageCells() (peak, observed string) {
 	if x.Usage == nil {
 		return unknownCell, noneCell
 	}
-	if peak, observed = page.Bytes(x.PeakBytes), noneCell; len(x.LowerBound) > 0 {
+	if peak, observed = termtext.Bytes(x.PeakBytes), noneCell; len(x.LowerBound) > 0 {
 		peak += "+"
 	}
 	if !x.FirstSeen.IsZero() {
-		observed = page.Roughly(float64(x.ObservedSeconds))
+		observed = termtext.Roughly(float64(x.ObservedSeconds))
 	}
 	return peak, observed
 }
@@ -72,7 +72,7 @@ func (x Request) resourceCells() (request, limit string) {
 		if bytes == nil {
 			return "none"
 		}
-		return page.Bytes(clamp.Uint64(*bytes))
+		return termtext.Bytes(clamp.Uint64(*bytes))
 	}
 	request, limit = cell(x.Current.RequestBytes), cell(x.Current.LimitBytes)
 	if x.Suggestion == nil {

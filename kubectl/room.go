@@ -13,9 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	resources "k8s.io/component-helpers/resource"
 
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // criticalPriority is the least priority of a critical pod (pkg/apis/scheduling).
@@ -91,7 +91,7 @@ func requestsOf(p *corev1.Pod) corev1.ResourceList {
 
 func amount(of corev1.ResourceName, q resource.Quantity) string {
 	if of == corev1.ResourceMemory || of == corev1.ResourceEphemeralStorage {
-		return page.Bytes(clamp.Uint64(q.Value()))
+		return termtext.Bytes(clamp.Uint64(q.Value()))
 	}
 	return q.String()
 }

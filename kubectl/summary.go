@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // errNoProxy says that the user may not ask kubelets.
@@ -53,7 +53,7 @@ func (c *Cluster) summary(ctx context.Context, node string) (s summary, _ error)
 	switch err := ask("stats/summary", &s); {
 	case forbidden(err):
 		return s, errNoProxy
-	case err != nil && page.WithoutRPC(err.Error()) != err.Error():
+	case err != nil && termtext.WithoutRPC(err.Error()) != err.Error():
 		return s, errors.New("its kubelet gets no figures from the container runtime: run `cleave` on the node")
 	case err != nil:
 		return s, fmt.Errorf("its kubelet reports no figures: %w", err)
@@ -99,7 +99,7 @@ func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
 		return ""
 	}
 	var text strings.Builder
-	out := page.NewWriter(&text)
+	out := termtext.NewWriter(&text)
 	out.Printf("This is only what the kubelet knows:\n")
 	object, err := c.node(ctx, node)
 	pressure := err == nil && underPressure(object)
@@ -109,10 +109,10 @@ func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
 	table.Printf("LARGEST\tTHE KUBELET COUNTS\n")
 	slices.SortStableFunc(s.Pods, func(a, b podStats) int { return cmp.Compare(orZero(b.Storage.UsedBytes), orZero(a.Storage.UsedBytes)) })
 	for _, pod := range s.Pods[:min(len(s.Pods), 3)] {
-		table.Printf("%s/%s\t%s\n", pod.PodRef.Namespace, pod.PodRef.Name, page.Bytes(orZero(pod.Storage.UsedBytes)))
+		table.Printf("%s/%s\t%s\n", pod.PodRef.Namespace, pod.PodRef.Name, termtext.Bytes(orZero(pod.Storage.UsedBytes)))
 	}
 	if images := s.Node.Runtime.ImageFS; images != nil {
-		table.Printf("all layers\t%s\n", page.Bytes(images.UsedBytes))
+		table.Printf("all layers\t%s\n", termtext.Bytes(images.UsedBytes))
 	}
 	flush()
 	return text.String()

@@ -17,7 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -178,7 +178,7 @@ func commandOf(pid string) string {
 	if err != nil {
 		return "a program that has ended"
 	}
-	return page.Name(strings.TrimSpace(string(name)))
+	return termtext.Name(strings.TrimSpace(string(name)))
 }
 
 // staleOverlays lists overlay mounts with a lowerdir that no longer exists: while they are mounted,
@@ -217,4 +217,4 @@ func missing(path string) bool {
 	return errors.Is(err, os.ErrNotExist)
 }
 
-func formatBytes(bytes int64) string { return page.Bytes(uint64(max(bytes, 0))) }
+func formatBytes(bytes int64) string { return termtext.Bytes(uint64(max(bytes, 0))) }

@@ -15,7 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/snapshot/split/rootdir"
 )
 
@@ -72,7 +72,7 @@ func (ms *Messages) Plan(ctx context.Context) (record.Step, error) {
 		}
 		found, err := visitMessages(ctx, root, folder, users.mounted, func(*rootdir.Root, string) error { return nil })
 		if err == nil && found.files > 0 {
-			step.Items = append(step.Items, record.Item{ID: folder, Rule: "GAP-45", ExpectedBytes: &found.bytes, Note: page.Count(found.files, "file")})
+			step.Items = append(step.Items, record.Item{ID: folder, Rule: "GAP-45", ExpectedBytes: &found.bytes, Note: termtext.Count(found.files, "file")})
 		}
 	}
 	return step, ctx.Err()
@@ -104,7 +104,7 @@ func (ms *Messages) Run(ctx context.Context, step record.Step) (record.Step, err
 			}
 			return folder.RemoveFile(name)
 		})
-		if item.Note = page.Count(gone.files, "file"); gone.files > 0 {
+		if item.Note = termtext.Count(gone.files, "file"); gone.files > 0 {
 			item.ActualBytes = &gone.bytes
 		}
 		if err != nil {

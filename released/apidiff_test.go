@@ -17,8 +17,8 @@ import (
 // forwarding packages keep the API that they had in bef757a6, by aliases for the types of these other packages. Their
 // doc comments let any program import them, or a released signature exposes their types.
 var forwarding = map[string]string{
-	"agent/control": "internal/api", "agent/logger": "internal/logger", "agent/page": "internal/page", "agent/wait": "internal/wait",
-	"agent/view/gateway": "internal/gateway", "agent/view/history": "internal/history", "agent/view/report": "internal/report",
+	"agent/control": "internal/api", "agent/logger": "internal/daemon/logger", "agent/page": "internal/lib/termtext", "agent/wait": "internal/lib/wait",
+	"agent/view/gateway": "internal/api/gateway", "agent/view/history": "internal/assessment/history", "agent/view/report": "internal/view/webpage",
 }
 
 // onlyMoved says whether a change in a package is no more than a type that has become an alias. apidiff
@@ -44,9 +44,9 @@ func behindAliases(forwarder, target string) string {
 func TestOnlyMoved(t *testing.T) {
 	t.Parallel()
 	for change, want := range map[string]bool{
-		"- Writer: changed from Writer to " + module + "internal/page.Writer":    true,
-		"- Writer: changed from Writer to " + module + "internal/archive.Writer": false,
-		"- NewWriter: changed from func() *Writer to func(int) *Writer":          false,
+		"- Writer: changed from Writer to " + module + "internal/lib/termtext.Writer": true,
+		"- Writer: changed from Writer to " + module + "internal/archive.Writer":      false,
+		"- NewWriter: changed from func() *Writer to func(int) *Writer":               false,
 		"- Writer: removed": false,
 	} {
 		if got := onlyMoved("agent/page", change); got != want {

@@ -29,7 +29,7 @@ var importable = []string{
 }
 
 // moved has the former path of each package whose types the released API names. A package at that path forwards to it.
-var moved = map[string]string{"internal/page": "agent/page", "internal/report": "agent/view/report"}
+var moved = map[string]string{"internal/lib/termtext": "agent/page", "internal/view/webpage": "agent/view/report"}
 
 // listedPath is a package's path as the lists have it.
 func listedPath(p *types.Package) string {

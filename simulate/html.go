@@ -6,39 +6,39 @@ import (
 
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
-	"github.com/cleave-cri/cleave/internal/outcome"
-	"github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
+	"github.com/cleave-cri/cleave/internal/view/outcome"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 
 // Panel plays a scenario under a profile and returns its part of a page.
-func Panel(s *scenario.Scenario, profile sim.Profile) (report.Panel, error) {
+func Panel(s *scenario.Scenario, profile sim.Profile) (webpage.Panel, error) {
 	w, began := World(s), time.Unix(0, 0).UTC()
 	var h archive.History
-	disks, fullest := make([]report.Disk, len(w.Filesystems)), make([][]sim.Usage, len(w.Filesystems))
+	disks, fullest := make([]webpage.Disk, len(w.Filesystems)), make([][]sim.Usage, len(w.Filesystems))
 	result, err := sim.PlayWatched(w, profile, func(snapshot sim.Snapshot) {
 		for i := range disks {
 			sample := sampleOf(w, i, snapshot, began)
 			if h.Samples = append(h.Samples, sample); sample.Fuller(disks[i].Sample) {
-				disks[i], fullest[i] = report.Disk{Sample: sample, Fullest: true}, snapshot.Usage[i]
+				disks[i], fullest[i] = webpage.Disk{Sample: sample, Fullest: true}, snapshot.Usage[i]
 			}
 		}
 	})
 	if err != nil {
-		return report.Panel{}, err
+		return webpage.Panel{}, err
 	}
 	for i := range disks {
 		for _, u := range fullest[i] {
-			disks[i].Tiles = report.Add(disks[i].Tiles, history.Amount{Bytes: u.Bytes, Inodes: u.Inodes}, u.Owner, u.Kind)
+			disks[i].Tiles = webpage.Add(disks[i].Tiles, history.Amount{Bytes: u.Bytes, Inodes: u.Inodes}, u.Owner, u.Kind)
 		}
 	}
 	h.Events = Marks(result.Events, began, func(e sim.Event) string { return strings.TrimSpace(e.By + " " + sentence([]sim.Event{e})) })
-	p := report.NewPanel(h, began, began.Add(w.Lasts), disks)
+	p := webpage.NewPanel(h, began, began.Add(w.Lasts), disks)
 	p.Title, p.Elapsed, p.Summary = "Simulated: the "+string(profile)+" profile", true, Summary(result)
 	for _, setting := range ownSettings(s, profile) {
-		p.Summary = append(p.Summary, report.Line{Label: "set for this profile alone", Text: setting})
+		p.Summary = append(p.Summary, webpage.Line{Label: "set for this profile alone", Text: setting})
 	}
 	for _, u := range Check(s.Expect[string(profile)], result) {
 		p.Problems = append(p.Problems, "not as expected: "+u)
@@ -47,7 +47,7 @@ func Panel(s *scenario.Scenario, profile sim.Profile) (report.Panel, error) {
 }
 
 // Summary is the outcome of a run as the first lines of a page.
-func Summary(r *sim.Result) (lines []report.Line) { return outcome.Summary(r) }
+func Summary(r *sim.Result) (lines []webpage.Line) { return outcome.Summary(r) }
 
 // Marks are the evictions, deletions and restarts among the events of a run, each with its text.
 func Marks(events []sim.Event, began time.Time, text func(sim.Event) string) (out []explain.Event) {
@@ -68,13 +68,13 @@ func sampleOf(w *sim.World, disk int, snapshot sim.Snapshot, began time.Time) hi
 		s.Owners, s.Kinds = append(s.Owners, history.Part{Name: u.Owner, Amount: a}), append(s.Kinds, history.Part{Name: u.Kind, Amount: a})
 	}
 	s.Owners, s.Kinds, s.Available = history.Sum(s.Owners), history.Sum(s.Kinds), s.Capacity.Minus(s.Used)
-	s.Thresholds = []history.Threshold{report.Threshold("kubelet", snapshot.Kubelet, s), report.Threshold("cleave", snapshot.Cleave, s)}
+	s.Thresholds = []history.Threshold{webpage.Threshold("kubelet", snapshot.Kubelet, s), webpage.Threshold("cleave", snapshot.Cleave, s)}
 	return s.Largest(history.KeptOwners)
 }
 
 // writeHTML writes the page of a scenario, with the profiles side by side.
 func writeHTML(file string, s *scenario.Scenario, profiles []sim.Profile) error {
-	page := report.Page{Title: s.Title}
+	page := webpage.Page{Title: s.Title}
 	for _, profile := range profiles {
 		p, err := Panel(s, profile)
 		if err != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
-	"github.com/cleave-cri/cleave/internal/outcome"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/view/outcome"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 
@@ -102,10 +102,10 @@ func Run(w io.Writer, file string, o Options) error {
 			return err
 		}
 	}
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	for _, doubt := range s.Doubts {
 		if !o.JSON && !o.YAML {
-			out.Printf("WARNING: %s\n\n", page.Name(doubt))
+			out.Printf("WARNING: %s\n\n", termtext.Name(doubt))
 		}
 	}
 	switch {
@@ -116,7 +116,7 @@ func Run(w io.Writer, file string, o Options) error {
 			return fmt.Errorf("show results: %w", err)
 		}
 	case o.YAML:
-		if err := page.YAML(out, outcomes); err != nil {
+		if err := termtext.YAML(out, outcomes); err != nil {
 			return fmt.Errorf("show results: %w", err)
 		}
 	case o.Compare:
@@ -154,9 +154,9 @@ func writeRecords(w io.Writer, outcomes []Outcome) error {
 // mostLines is the highest number of lines shown of a timeline.
 const mostLines = 80
 
-func writeTimeline(w *page.Writer, s *scenario.Scenario, o Outcome) {
+func writeTimeline(w *termtext.Writer, s *scenario.Scenario, o Outcome) {
 	r := o.Result
-	w.Printf("%s\n%s under the %s profile\n\n", page.Name(s.Title), s.Lasts, r.Profile)
+	w.Printf("%s\n%s under the %s profile\n\n", termtext.Name(s.Title), s.Lasts, r.Profile)
 	writeSettings(w, o.Settings)
 	lines := timeline(r.Events)
 	for i, l := range lines {
@@ -176,7 +176,7 @@ func writeTimeline(w *page.Writer, s *scenario.Scenario, o Outcome) {
 	writeExpectations(w, []Outcome{o})
 }
 
-func writeExpectations(w *page.Writer, outcomes []Outcome) {
+func writeExpectations(w *termtext.Writer, outcomes []Outcome) {
 	for _, o := range outcomes {
 		switch {
 		case len(o.Unexpected) > 0:
@@ -190,8 +190,8 @@ func writeExpectations(w *page.Writer, outcomes []Outcome) {
 }
 
 // writeComparison shows where the outcomes of both profiles differ.
-func writeComparison(w *page.Writer, s *scenario.Scenario, outcomes []Outcome) {
-	w.Printf("%s\n\n", page.Name(s.Title))
+func writeComparison(w *termtext.Writer, s *scenario.Scenario, outcomes []Outcome) {
+	w.Printf("%s\n\n", termtext.Name(s.Title))
 	writeSettings(w, outcomes[1].Settings)
 	a, b := Summary(outcomes[0].Result), Summary(outcomes[1].Result)
 	names := make([]string, 0, len(a))
@@ -200,7 +200,7 @@ func writeComparison(w *page.Writer, s *scenario.Scenario, outcomes []Outcome) {
 			names = append(names, f.Label)
 		}
 	}
-	value := func(list []report.Line, name string) string {
+	value := func(list []webpage.Line, name string) string {
 		for _, f := range list {
 			if f.Label == name {
 				return f.Text
@@ -277,7 +277,7 @@ func sentence(events []sim.Event) string {
 		bytes += one.Bytes
 	}
 	who := outcome.Counted(subjects)
-	size := page.Bytes(uint64(max(0, bytes)))
+	size := termtext.Bytes(uint64(max(0, bytes)))
 	switch e.What {
 	case sim.ThresholdDue:
 		return fmt.Sprintf("%s is short: %s available, less than %s", who, inUnit(e, e.Bytes), inUnit(e, e.Wanted))
@@ -305,7 +305,7 @@ func sentence(events []sim.Event) string {
 		return fmt.Sprintf("%s is not evicted: the reclaim was enough for %s", who, e.Detail)
 	case sim.HeldBack:
 		if e.Wanted > 0 {
-			return fmt.Sprintf("evicts no pod: %s of the growth of %s have no known owner, perhaps %s", size, page.Bytes(uint64(e.Wanted)), e.Detail)
+			return fmt.Sprintf("evicts no pod: %s of the growth of %s have no known owner, perhaps %s", size, termtext.Bytes(uint64(e.Wanted)), e.Detail)
 		}
 		return fmt.Sprintf("evicts no pod%s: %s", about(e.Subject), e.Detail)
 	case sim.NoSpace:
@@ -345,5 +345,5 @@ func inUnit(e sim.Event, n int64) string {
 	if strings.Contains(e.Subject, "inodesFree") {
 		return fmt.Sprintf("%d inodes", n)
 	}
-	return page.Bytes(uint64(max(0, n)))
+	return termtext.Bytes(uint64(max(0, n)))
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/sim"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 
@@ -32,10 +32,10 @@ func ownSettings(s *scenario.Scenario, profile sim.Profile) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(c.Options)) {
 		add(c.Options[name] != served.FieldByName(name).Bool(), "options.%s: %t"+simulatorOnly, name, c.Options[name])
 	}
-	add(c.LogBudgetBytes != 0, "logBudget: %s"+simulatorOnly, page.Bytes(uint64(max(0, c.LogBudgetBytes))))
+	add(c.LogBudgetBytes != 0, "logBudget: %s"+simulatorOnly, termtext.Bytes(uint64(max(0, c.LogBudgetBytes))))
 	add(c.OwnerPerHour != 0, "ownerPerHour: %d"+simulatorOnly, c.OwnerPerHour)
 	add(c.PerHour != 0, "perHour: %d"+simulatorOnly, c.PerHour)
-	add(len(c.Keep) > 0, "images.keep: %s", page.Name(strings.Join(c.Keep, ", ")))
+	add(len(c.Keep) > 0, "images.keep: %s", termtext.Name(strings.Join(c.Keep, ", ")))
 	add(c.RoomBeforePull, "images.roomBeforePull: true")
 	add(c.Leftovers, "reclaim.leftovers: true")
 	return out
@@ -50,7 +50,7 @@ func thresholds(list []engine.Threshold) string {
 }
 
 // writeSettings comes before the outcome, which can't be judged without them.
-func writeSettings(w *page.Writer, settings []string) {
+func writeSettings(w *termtext.Writer, settings []string) {
 	if len(settings) > 0 {
 		w.Printf("Set for the cleave profile alone:\n  %s\n\n", strings.Join(settings, "\n  "))
 	}

@@ -1,6 +1,6 @@
 // Package web provides cleave's metrics for programs, in the text format of Prometheus. It does not
 // depend on the sources of the values: internal/view/metrics computes them. Only cleave itself may
-// import it. It imports nothing else of this module but internal/clamp.
+// import it. It imports nothing else of this module but internal/lib/clamp.
 //
 // Every metric's name begins with cleave_. docs/metrics.md lists them all, which a test checks.
 package web

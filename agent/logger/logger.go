@@ -1,11 +1,11 @@
-// Package logger forwards to internal/logger, for programs that import it by this path.
+// Package logger forwards to internal/daemon/logger, for programs that import it by this path.
 package logger
 
 import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/logger"
+	"github.com/cleave-cri/cleave/internal/daemon/logger"
 )
 
 // New calls [logger.New].

@@ -1,44 +1,44 @@
-// Package page forwards to internal/page, for programs that import it by this path.
+// Package page forwards to internal/lib/termtext, for programs that import it by this path.
 package page
 
 import (
 	"io"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
-// Writer is [page.Writer].
-type Writer = page.Writer
+// Writer is [termtext.Writer].
+type Writer = termtext.Writer
 
-// Bytes calls [page.Bytes].
-func Bytes(n uint64) string { return page.Bytes(n) }
+// Bytes calls [termtext.Bytes].
+func Bytes(n uint64) string { return termtext.Bytes(n) }
 
-// Count calls [page.Count].
-func Count[N int | int64](n N, thing string) string { return page.Count(n, thing) }
+// Count calls [termtext.Count].
+func Count[N int | int64](n N, thing string) string { return termtext.Count(n, thing) }
 
-// JSON calls [page.JSON].
-func JSON(w io.Writer, value any) error { return page.JSON(w, value) }
+// JSON calls [termtext.JSON].
+func JSON(w io.Writer, value any) error { return termtext.JSON(w, value) }
 
-// Name calls [page.Name].
-func Name(name string) string { return page.Name(name) }
+// Name calls [termtext.Name].
+func Name(name string) string { return termtext.Name(name) }
 
-// NewWriter calls [page.NewWriter].
-func NewWriter(w io.Writer) *Writer { return page.NewWriter(w) }
+// NewWriter calls [termtext.NewWriter].
+func NewWriter(w io.Writer) *Writer { return termtext.NewWriter(w) }
 
-// Roughly calls [page.Roughly].
-func Roughly(seconds float64) string { return page.Roughly(seconds) }
+// Roughly calls [termtext.Roughly].
+func Roughly(seconds float64) string { return termtext.Roughly(seconds) }
 
-// Text calls [page.Text].
-func Text(text string) string { return page.Text(text) }
+// Text calls [termtext.Text].
+func Text(text string) string { return termtext.Text(text) }
 
-// Unname calls [page.Unname].
-func Unname(text string) string { return page.Unname(text) }
+// Unname calls [termtext.Unname].
+func Unname(text string) string { return termtext.Unname(text) }
 
-// WithoutRPC calls [page.WithoutRPC].
-func WithoutRPC(text string) string { return page.WithoutRPC(text) }
+// WithoutRPC calls [termtext.WithoutRPC].
+func WithoutRPC(text string) string { return termtext.WithoutRPC(text) }
 
-// WithoutRules calls [page.WithoutRules].
-func WithoutRules(text string) string { return page.WithoutRules(text) }
+// WithoutRules calls [termtext.WithoutRules].
+func WithoutRules(text string) string { return termtext.WithoutRules(text) }
 
-// YAML calls [page.YAML].
-func YAML(w io.Writer, value any) error { return page.YAML(w, value) }
+// YAML calls [termtext.YAML].
+func YAML(w io.Writer, value any) error { return termtext.YAML(w, value) }

@@ -1,11 +1,11 @@
-// Package wait forwards to internal/wait, for programs that import it by this path.
+// Package wait forwards to internal/lib/wait, for programs that import it by this path.
 package wait
 
 import (
 	"context"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // Beat calls [wait.Beat].

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/checks"
-	pages "github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 func allocatableCommand() *cobra.Command {
@@ -37,7 +37,7 @@ wrong. Nothing is changed. docs/kube.md explains the terms.`,
 		return errors.Join(output.write(cmd, report, func() error {
 			var text strings.Builder
 			err := report.WriteText(&text, time.Now())
-			fmt.Fprint(cmd.OutOrStdout(), pages.WithoutRules(text.String()))
+			fmt.Fprint(cmd.OutOrStdout(), termtext.WithoutRules(text.String()))
 			return err
 		}), err)
 	})

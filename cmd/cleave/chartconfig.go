@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/inpod"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/inpod"
 )
 
 // chartFile is the configuration in the chart's pod.

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/bounded"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/inpod"
-	"github.com/cleave-cri/cleave/internal/kernelcache"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/bounded"
+	"github.com/cleave-cri/cleave/internal/lib/inpod"
+	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
 	"github.com/cleave-cri/cleave/internal/view/live"
 )
 

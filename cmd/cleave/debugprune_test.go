@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 )
 
 // TestThePluginHasTheFlagsOfPrune: it answers --yes and --dry-run itself, and passes all others on.

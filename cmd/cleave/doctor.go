@@ -8,7 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/internal/checks"
-	pages "github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 func doctorCommand() *cobra.Command {
@@ -31,7 +31,7 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 		}
 		err = output.write(cmd, results, func() error {
 			for i := range results {
-				results[i].Reason = pages.WithoutRules(results[i].Reason)
+				results[i].Reason = termtext.WithoutRules(results[i].Reason)
 			}
 			return doctor.Write(cmd.OutOrStdout(), results)
 		})

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/kernelcache"
-	pages "github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
 
@@ -34,7 +34,7 @@ func main() {
 	}
 	if err != nil {
 		if !errors.Is(err, scenarionode.ErrReported) {
-			fmt.Fprintln(os.Stderr, "cleave:", pages.Text(err.Error()))
+			fmt.Fprintln(os.Stderr, "cleave:", termtext.Text(err.Error()))
 		}
 		os.Exit(1)
 	}

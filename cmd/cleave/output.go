@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
-	pages "github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // page is the output of a status command: as JSON, YAML or text.
@@ -73,9 +73,9 @@ func (o *output) write(cmd *cobra.Command, value any, text func() error) error {
 func (o *output) writeTo(w io.Writer, value any, text func() error) error {
 	switch *o {
 	case "json":
-		return pages.JSON(w, value)
+		return termtext.JSON(w, value)
 	case "yaml":
-		return pages.YAML(w, value)
+		return termtext.YAML(w, value)
 	}
 	return text()
 }

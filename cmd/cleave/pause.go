@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/reclaiming"
+	"github.com/cleave-cri/cleave/internal/daemon/reclaiming"
 )
 
 func pauseCommand() *cobra.Command {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/inspect"
+	"github.com/cleave-cri/cleave/internal/api/inspect"
 )
 
 // namespaceFlag adds --namespace to a command that takes a pod.

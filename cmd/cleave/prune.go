@@ -11,8 +11,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api/inspect"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
-	"github.com/cleave-cri/cleave/internal/inspect"
 )
 
 func pruneCommand() *cobra.Command { return pruneAsking(confirmed, withChartPod) }

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/cleave-cri/cleave/config"
-	pages "github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 func root() *cobra.Command {
@@ -31,7 +31,7 @@ filesystems, and can free space before the kubelet evicts pods.`,
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		// All text that a command prints passes through this writer, wherever it comes from.
 		if cmd.Annotations[asItIs] == "" {
-			cmd.SetOut(pages.NewWriter(cmd.OutOrStdout()))
+			cmd.SetOut(termtext.NewWriter(cmd.OutOrStdout()))
 		}
 		return stayInLab(cmd)
 	}

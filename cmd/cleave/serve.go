@@ -11,7 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/daemon"
-	"github.com/cleave-cri/cleave/internal/logger"
+	"github.com/cleave-cri/cleave/internal/daemon/logger"
 )
 
 func serveCommand() *cobra.Command {

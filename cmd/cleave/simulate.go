@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	pages "github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/simulate"
 )
@@ -83,7 +83,7 @@ func listExamples(cmd *cobra.Command, examples scenario.Examples, format *output
 		return err
 	}
 	return format.write(cmd, list, func() error {
-		out := pages.NewWriter(cmd.OutOrStdout())
+		out := termtext.NewWriter(cmd.OutOrStdout())
 		table, flush := out.Table()
 		table.Printf("EXAMPLE\tWHAT HAPPENS\n")
 		for _, e := range list {

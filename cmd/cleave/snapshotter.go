@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/logger"
+	"github.com/cleave-cri/cleave/internal/daemon/logger"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 )
 

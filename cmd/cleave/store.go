@@ -11,7 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/garbage/orphans"
-	"github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/node/store"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 

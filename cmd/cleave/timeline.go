@@ -15,19 +15,19 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/evict/flight"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
 	"github.com/cleave-cri/cleave/internal/evict/shadow"
-	"github.com/cleave-cri/cleave/internal/flight"
-	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/live"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 )
 
 func timelineCommand() *cobra.Command {
 	var since time.Duration
 	var pod, namespace, html string
 	var logs bool
-	write := func(p report.Page, err error) error {
+	write := func(p webpage.Page, err error) error {
 		if err != nil {
 			return err
 		}
@@ -55,8 +55,8 @@ func timelineCommand() *cobra.Command {
 			var shown explain.Timeline
 			err = orInterrupted(ctx, func() (err error) {
 				if len(args) > 0 && html != "" {
-					var p report.Page
-					p, shown, err = report.OfRecords(file, from, pod)
+					var p webpage.Page
+					p, shown, err = webpage.OfRecords(file, from, pod)
 					return write(p, cmp.Or(err, shown.Unread))
 				}
 				shown, err = explain.ReadTimeline(file, from, pod)

@@ -17,7 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 )
 
 // textsIn returns the string literals of the programs in some folders, with a word for each verb of a format.
@@ -72,8 +72,7 @@ func parsed(t *testing.T, command string) (*session, error) {
 // TestPrintedCommandsAreTheUsers takes every text from the code that makes a node's answers, and from the plugin's own.
 func TestPrintedCommandsAreTheUsers(t *testing.T) {
 	t.Parallel()
-	ofNode := textsIn(t, "internal/view internal/fix internal/assessment internal/node internal/inspect internal/api internal/history internal/known "+
-		"internal/balance internal/episode internal/garbage internal/kubeletwait internal/report")
+	ofNode := textsIn(t, "internal/view internal/assessment internal/node internal/api internal/garbage internal/evict/kubeletwait")
 	ofPlugin := slices.DeleteFunc(textsIn(t, "kubectl cmd/kubectl-cleave"), func(text string) bool { return !strings.Contains(text, "`kubectl cleave") })
 	whole := regexp.MustCompile(`^cleave (du|explain|images|orphans|top|doctor|prune|install)\b( [^:]*)?$`)
 	quoted := regexp.MustCompile("(by )?`((?:kubectl )?cleave [^`]*|kubectl cleave)`(.{0,45})")

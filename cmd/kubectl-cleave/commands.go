@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/kubectl"
 )
 
@@ -51,7 +51,7 @@ All commands also take the connection flags that "kubectl options" lists.`,
 		case nodes == nil:
 			return err
 		case s.JSON:
-			return errors.Join(err, page.JSON(cmd.OutOrStdout(), nodes))
+			return errors.Join(err, termtext.JSON(cmd.OutOrStdout(), nodes))
 		case len(nodes) == 0:
 			fmt.Fprintln(s.Debug.Notice, "No nodes found.")
 			return nil

@@ -14,7 +14,7 @@ import (
 	_ "k8s.io/client-go/plugin/pkg/client/auth" // auth-provider, as in kubectl
 	"k8s.io/klog/v2"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // version is set by the build (-ldflags "-X main.version=...").
@@ -33,7 +33,7 @@ func main() {
 	}
 	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "kubectl cleave:", page.Text(s.advice.RepeatIn(page.WithoutRPC(err.Error()))))
+		fmt.Fprintln(os.Stderr, "kubectl cleave:", termtext.Text(s.advice.RepeatIn(termtext.WithoutRPC(err.Error()))))
 		os.Exit(1)
 	}
 }

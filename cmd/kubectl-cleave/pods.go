@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/kubectl"
 )
 
@@ -43,7 +43,7 @@ kubelets', which lack HELD and CLAIMS. It starts no pod.`,
 		case err != nil:
 			return err
 		case s.JSON:
-			return page.JSON(cmd.OutOrStdout(), pods)
+			return termtext.JSON(cmd.OutOrStdout(), pods)
 		case len(pods) == 0:
 			fmt.Fprintf(s.Debug.Notice, "No pods found%s.\n", where)
 			return nil

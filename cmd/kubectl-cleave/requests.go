@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/sizing"
+	"github.com/cleave-cri/cleave/internal/assessment/sizing"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 func (s *session) requests() *cobra.Command {
@@ -51,7 +51,7 @@ usage, and the limits that evicted pods have exceeded. It starts no pod.`,
 		case err != nil:
 			return err
 		case s.JSON:
-			return page.JSON(cmd.OutOrStdout(), r)
+			return termtext.JSON(cmd.OutOrStdout(), r)
 		case len(r.Workloads) == 0:
 			fmt.Fprintf(s.Debug.Notice, "No workloads found%s.\n", where)
 			return nil

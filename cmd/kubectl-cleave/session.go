@@ -15,8 +15,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/kubectl"
 )
 
@@ -62,7 +62,7 @@ func (s *session) addFlags(flags *pflag.FlagSet) {
 
 // connect runs before each command.
 func (s *session) connect(cmd *cobra.Command, _ []string) error {
-	cmd.SetOut(page.NewWriter(cmd.OutOrStdout())) // a node's answer must not control the terminal
+	cmd.SetOut(termtext.NewWriter(cmd.OutOrStdout())) // a node's answer must not control the terminal
 	if cmd.Name() == "help" || cmd.Name() == cobra.ShellCompRequestCmd {
 		return nil
 	}
@@ -92,7 +92,7 @@ func (s *session) connect(cmd *cobra.Command, _ []string) error {
 	config.QPS, config.WarningHandler = -1, rest.NoWarnings{} // it limits its own calls, and says what its pod may do
 	s.Cluster, err = kubectl.Connect(config, s.chart)
 	s.Debug, s.JSON = s.debug, s.output != "text"
-	s.Debug.Notice = repeating{page.NewWriter(cmd.ErrOrStderr()), s.advice}
+	s.Debug.Notice = repeating{termtext.NewWriter(cmd.ErrOrStderr()), s.advice}
 	s.KubectlFlags, s.PluginFlags = s.advice.KubectlFlags, s.advice.PluginFlags
 	return err
 }
@@ -152,7 +152,7 @@ func (s *session) withOutput(cmd *cobra.Command) *cobra.Command {
 		switch {
 		case answer.Len() == 0:
 		case s.output == "yaml":
-			err = page.YAML(out, json.RawMessage(answer.Bytes()))
+			err = termtext.YAML(out, json.RawMessage(answer.Bytes()))
 		case s.output == "json":
 			_, err = answer.WriteTo(out)
 		default:

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
 )
 
 // firstSplit is the first minor version to which a split may be reported (KSS-2).

@@ -3,7 +3,7 @@
 // the kubelet does. For a kubelet inside k3s or microk8s it works out the arguments from that
 // program's files. It also has the checks of `cleave doctor` for them. It changes nothing, and runs
 // nothing but the kubelet's program for its version (AskVersion). Of this module it imports only
-// doctor, config/strict, internal/shell and systemd/install/endpoint.
+// doctor, config/strict, internal/lib/shell and systemd/install/endpoint.
 //
 // It has its own parser for the keys that it needs, based on yaml nodes: the kubelet's types
 // (k8s.io/kubelet) would bring in the whole Kubernetes API, and have no line numbers.

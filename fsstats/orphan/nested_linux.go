@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	processes "github.com/cleave-cri/cleave/internal/process"
+	processes "github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // nestedUpper finds the mount that has the upper folder of an overlay which was mounted inside a container, as by Docker

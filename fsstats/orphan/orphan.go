@@ -1,6 +1,6 @@
 // Package orphan finds files that have lost their last name and still use space, because a process
 // has them open or mapped: du can't see them and statfs counts them. It imports fsstats,
-// fsstats/pace and internal/process of this module.
+// fsstats/pace and internal/lib/process of this module.
 //
 // # How they are found
 //

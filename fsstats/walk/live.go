@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cleave-cri/cleave/internal/kernelcache"
+	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/fsstats/pace"
-	"github.com/cleave-cri/cleave/internal/kernelcache"
+	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
 )
 
 // How the figures of a walked tree are updated by checking what has changed.

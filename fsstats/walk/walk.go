@@ -1,6 +1,6 @@
 // Package walk measures the usage of a directory tree on its filesystem: the allocated blocks and
 // the number of inodes, as `du` counts them, even while the tree is being written. It imports
-// nothing else of this module but fsstats/pace and internal/kernelcache; any package that needs the
+// nothing else of this module but fsstats/pace and internal/lib/kernelcache; any package that needs the
 // size of a tree may import it.
 //
 // # What is counted
@@ -48,7 +48,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/fsstats/pace"
-	"github.com/cleave-cri/cleave/internal/kernelcache"
+	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
 )
 
 const (

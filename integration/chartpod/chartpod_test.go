@@ -20,7 +20,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/chartpod"
-	"github.com/cleave-cri/cleave/internal/kernelcache"
+	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
 )
 
 // TestValuesFiles: with the defaults and with each example the chart passes Helm's lint, and has a configuration that

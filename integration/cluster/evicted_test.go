@@ -18,8 +18,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/integration/cluster"
-	"github.com/cleave-cri/cleave/internal/episode"
-	"github.com/cleave-cri/cleave/internal/episode/account"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/nspawn"

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/cleave-cri/cleave/internal/episode"
-	"github.com/cleave-cri/cleave/internal/episode/account"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
 )
 
 // asker is who asks why a pod went, and when.

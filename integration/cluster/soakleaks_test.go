@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/footprint"
+	"github.com/cleave-cri/cleave/internal/lib/footprint"
 )
 
 // By how much a figure may exceed that after the first tenth. In a full run the last processes see

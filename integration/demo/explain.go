@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // explainLayers explains why the answers about writable layers differ, and mentions only what was
@@ -92,7 +92,7 @@ func (r report) explainImages() string {
 	return fmt.Sprintf("containerd's figure for images (%s) is the sum of image layers, %s, and writable layers, %s%s, although these "+
 		"are on the disk %s. The content store, %s on the disk %s, is missing in it. So when a container writes, images seem to grow, "+
 		"on a disk that the container does not use.",
-		given.size(), r.imageLayers.size(), page.Bytes(want.bytes-r.imageLayers.bytes), without, nodeDisk, r.content.size(), imagesDisk)
+		given.size(), r.imageLayers.size(), termtext.Bytes(want.bytes-r.imageLayers.bytes), without, nodeDisk, r.content.size(), imagesDisk)
 }
 
 func anyLayer(layer) bool { return true }

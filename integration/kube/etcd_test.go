@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
-	"github.com/cleave-cri/cleave/internal/etcd"
-	"github.com/cleave-cri/cleave/internal/tcpport"
+	"github.com/cleave-cri/cleave/internal/install/etcd"
+	"github.com/cleave-cri/cleave/internal/lib/tcpport"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 

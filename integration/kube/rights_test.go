@@ -21,7 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/diskpressure"
+	"github.com/cleave-cri/cleave/internal/evict/diskpressure"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
 	"github.com/cleave-cri/cleave/kube/report"

@@ -18,10 +18,10 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
-	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/lab/browser"
 	"github.com/cleave-cri/cleave/lab/runtime"
 )
@@ -114,7 +114,7 @@ func TestViewOfAFillingNode(t *testing.T) {
 	var st syscall.Statfs_t
 	testnode.Must(t, syscall.Statfs(root, &st))
 	free, capacity := st.Bavail*uint64(st.Bsize), st.Blocks*uint64(st.Bsize)
-	b.Shows(".short", fmt.Sprintf("%s free of %s the kubelet evicts below %s", page.Bytes(free), page.Bytes(capacity), page.Bytes(capacity*4/10)))
+	b.Shows(".short", fmt.Sprintf("%s free of %s the kubelet evicts below %s", termtext.Bytes(free), termtext.Bytes(capacity), termtext.Bytes(capacity*4/10)))
 	const plot = `document.querySelector('.plot')` // the first: containerd's state has a chart too
 	b.Until(plot + `.querySelectorAll('.mark.started[title*="cleave"]').length === 2 && ` + plot + `.querySelector('polyline.kubelet')`)
 	screenshots(t, b, "view")

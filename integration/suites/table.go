@@ -54,8 +54,8 @@ const (
 	// computing packages simulate or compress, which takes ten times as long with the race detector.
 	computing = "./engine/sim ./simulate/... ./packaging/release"
 	// sequential packages have little or no concurrency, or are only for tests. They get the race detector in test-long.
-	sequential = ". ./cmd/... ./config/... ./engine/... ./explain ./fsstats/orphan ./internal/balance ./internal/flight ./internal/history/... " +
-		"./internal/garbage/plan ./internal/statefile ./internal/view ./lab/... ./reclaim/hostfiles ./released " +
+	sequential = ". ./cmd/... ./config/... ./engine/... ./explain ./fsstats/orphan ./internal/node/balance ./internal/evict/flight ./internal/assessment/history/... " +
+		"./internal/garbage/plan ./internal/lib/statefile ./internal/view ./lab/... ./reclaim/hostfiles ./released " +
 		"./snapshot/inventory ./snapshot/split/boltfile ./snapshot/split/ctdconfig ./systemd/..."
 )
 

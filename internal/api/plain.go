@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"regexp"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // notRunning is gRPC's error if nothing listens. The quotes may be escaped for JSON.
@@ -15,5 +15,5 @@ func plain(answer []byte) []byte {
 	if !bytes.Contains(answer, []byte("rpc error: ")) {
 		return answer
 	}
-	return notRunning.ReplaceAll([]byte(page.WithoutRPC(string(answer))), []byte("containerd is not running (no answer on $1)"))
+	return notRunning.ReplaceAll([]byte(termtext.WithoutRPC(string(answer))), []byte("containerd is not running (no answer on $1)"))
 }

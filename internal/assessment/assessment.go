@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // State says how a disk is doing.
@@ -150,7 +150,7 @@ func (d Disk) Format(n uint64) string {
 	if d.Inodes {
 		return fmt.Sprintf("%d inodes", n)
 	}
-	return page.Bytes(n)
+	return termtext.Bytes(n)
 }
 
 func (all Disks) where(match func(Disk) bool) Disks {

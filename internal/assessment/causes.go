@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // The least growth in a second that is worth naming.
@@ -50,7 +50,7 @@ func (a assessor) findCauses() {
 	decided := cmp.Or(a.decision, &Decision{}).Causes
 	for _, c := range decided {
 		if c.Pod.UID != "" {
-			c.Owner, c.Name, c.Major, c.Text = c.Pod.UID, page.Name(c.Pod.String()), true, page.Name(c.Text)
+			c.Owner, c.Name, c.Major, c.Text = c.Pod.UID, termtext.Name(c.Pod.String()), true, termtext.Name(c.Text)
 			a.add(c)
 		}
 	}
@@ -63,7 +63,7 @@ func (a assessor) findCauses() {
 		a.add(c)
 	}
 	for _, c := range decided { // it knows other owners only by their kind, but also from before a restart
-		if c.Text = page.Name(c.Text); !slices.ContainsFunc(a.Causes, func(named Cause) bool { return named.Kind == c.Kind }) {
+		if c.Text = termtext.Name(c.Text); !slices.ContainsFunc(a.Causes, func(named Cause) bool { return named.Kind == c.Kind }) {
 			a.Causes = append(a.Causes, c)
 		}
 	}
@@ -103,7 +103,7 @@ func (a assessor) leaders(growthOf func(Holder) *history.Growth) (out []Cause) {
 		for _, g := range leading {
 			c := a.grown(a.fs.Holder(g.UID), g.Grown, g.Since)
 			if len(leading) > 1 {
-				c.Text += fmt.Sprintf("; all pods of %s by %s", page.Name(sum.UID), a.Format(clamp.Uint64(sum.Grown)))
+				c.Text += fmt.Sprintf("; all pods of %s by %s", termtext.Name(sum.UID), a.Format(clamp.Uint64(sum.Grown)))
 			}
 			out = append(out, c)
 		}
@@ -122,7 +122,7 @@ func (a assessor) grown(h Holder, by int64, since time.Time) Cause {
 		name = "usage without an owner"
 	}
 	c.Grown, c.Since = by, since
-	c.Text = fmt.Sprintf("%s grew by %s in the last %s", name, a.Format(clamp.Uint64(by)), page.Roughly(max(a.fs.At.Sub(since).Seconds(), 1)))
+	c.Text = fmt.Sprintf("%s grew by %s in the last %s", name, a.Format(clamp.Uint64(by)), termtext.Roughly(max(a.fs.At.Sub(since).Seconds(), 1)))
 	return c
 }
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 )
 
 // Facts are what is known of a node. Any of them may be missing.

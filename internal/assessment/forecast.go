@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
 )
 
 const (

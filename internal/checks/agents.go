@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/cgroupagents"
+	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
 )
 
 // checkAgents warns of agents that mode crio misleads. running is [cgroupagents.Running].

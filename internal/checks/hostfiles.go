@@ -15,10 +15,10 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 )
@@ -85,7 +85,7 @@ func skippedByCleave(ctx context.Context, socket string) (out []plan.Skipped, _ 
 func judgeHostFiles(configured int, skipped []plan.Skipped, suggestions []hostfiles.Suggestion) doctor.Result {
 	var entries, reasons, remedies []string
 	for _, s := range suggestions[:min(len(suggestions), shownSuggestions)] {
-		entries = append(entries, fmt.Sprintf("%s with {pattern: %q, minAge: %.0fh}", page.Bytes(clamp.Uint64(s.Bytes)), s.Path, s.MinAge.Hours()))
+		entries = append(entries, fmt.Sprintf("%s with {pattern: %q, minAge: %.0fh}", termtext.Bytes(clamp.Uint64(s.Bytes)), s.Path, s.MinAge.Hours()))
 	}
 	suggested := ""
 	if len(entries) > 0 {
@@ -103,7 +103,7 @@ func judgeHostFiles(configured int, skipped []plan.Skipped, suggestions []hostfi
 	case len(skipped) > 0:
 		return doctor.Warned(strings.Join(reasons, "; ")+suggested, strings.Join(remedies, "; "))
 	case configured > 0:
-		return doctor.Passed("cleave may delete the old files of %s%s", page.Count(configured, "pattern"), suggested)
+		return doctor.Passed("cleave may delete the old files of %s%s", termtext.Count(configured, "pattern"), suggested)
 	}
 	return doctor.Passed("none is ever deleted%s", suggested)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/admission"
+	"github.com/cleave-cri/cleave/internal/evict/admission"
 )
 
 // TestRoomFirst: an operator who added the missing thresholds while inodes were short lost all pods.

@@ -7,9 +7,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/inspect"
-	"github.com/cleave-cri/cleave/internal/runtimes"
-	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/internal/api/inspect"
+	"github.com/cleave-cri/cleave/internal/node/runtimes"
+	"github.com/cleave-cri/cleave/internal/node/upstream"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
@@ -36,7 +36,7 @@ func TestPlaceIsTold(t *testing.T) {
 				t.Errorf("doctor says %v, want %v with %q", r, tc.level, tc.said)
 			}
 			var text strings.Builder
-			tc.status.Write(page.NewWriter(&text))
+			tc.status.Write(termtext.NewWriter(&text))
 			if !strings.Contains(text.String(), tc.said) {
 				t.Errorf("status says %q, want %q in it", text.String(), tc.said)
 			}

@@ -20,10 +20,10 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/crio/rootbind"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 	"github.com/cleave-cri/cleave/proxy/criocompat/containers"
@@ -353,7 +353,7 @@ func (s *ModeStatus) Values() *web.Kubelet {
 // unmeasuredShown is how many containers are named one by one on a page.
 const unmeasuredShown = 5
 
-func (s *ModeStatus) Write(out *page.Writer) {
+func (s *ModeStatus) Write(out *termtext.Writer) {
 	switch t := s.Kubelet.Answer; {
 	case t == nil:
 		out.Printf("No kubelet has requested the disks yet.\n")

@@ -20,9 +20,9 @@ import (
 
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 	"github.com/cleave-cri/cleave/proxy/criocompat/nriplugin"
 	"github.com/cleave-cri/cleave/web"
@@ -179,7 +179,7 @@ func TestCRIOStatusText(t *testing.T) {
 		Unmeasured: []nriplugin.Container{{Name: "c", Pod: "p", Namespace: "n"}},
 	}
 	var b strings.Builder
-	s.Write(page.NewWriter(&b))
+	s.Write(termtext.NewWriter(&b))
 	want := `The kubelet (pid 7, v1.37.2) has two disks: images on /images, containers on /containers.
 Its summary is wrong: it has no imageFs
 ! Kubelet: it is so: do that

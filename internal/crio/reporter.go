@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/sys/atomicwriter"
 
 	"github.com/cleave-cri/cleave/config/kubelet"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 const (

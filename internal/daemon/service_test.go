@@ -22,8 +22,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/logger"
-	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/internal/daemon/logger"
+	"github.com/cleave-cri/cleave/internal/node/upstream"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/proxy/unixsock"

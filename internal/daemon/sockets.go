@@ -13,7 +13,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/daemon/handover"
-	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/internal/node/upstream"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/systemd/activation"

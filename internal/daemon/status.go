@@ -4,9 +4,9 @@ import (
 	"context"
 	"os"
 
-	"github.com/cleave-cri/cleave/internal/footprint"
-	"github.com/cleave-cri/cleave/internal/inspect"
+	"github.com/cleave-cri/cleave/internal/api/inspect"
 	"github.com/cleave-cri/cleave/internal/install"
+	"github.com/cleave-cri/cleave/internal/lib/footprint"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/web"

@@ -6,5 +6,5 @@
 //   - [Admission] keeps pods and containers from starting; [Pulls] keeps pulls from filling a disk.
 //   - [Reporter] writes events, conditions and the taint to the cluster.
 //
-// internal/flight records each decision, and evict/memory saves the controller's state.
+// internal/evict/flight records each decision, and evict/memory saves the controller's state.
 package evict

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
@@ -50,9 +50,9 @@ func (a *Admission) sendsBack(pod admission.Pod) string {
 func (a *Admission) holdReason(bar engine.Bar) string {
 	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", bar.Owner, bar.Until.UTC().Format(time.RFC3339))
 	if bar.Why == engine.NoRoom {
-		amount := page.Count(bar.RetryAt, "inode")
+		amount := termtext.Count(bar.RetryAt, "inode")
 		if bar.Signal.Resource() != engine.Inodes {
-			amount = page.Bytes(uint64(max(bar.RetryAt, 0)))
+			amount = termtext.Bytes(uint64(max(bar.RetryAt, 0)))
 		}
 		why += fmt.Sprintf(", unless %s has %s free", node.RoleOf(bar.Signal), amount)
 	}

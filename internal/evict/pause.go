@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/internal/evict/memory"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
-	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 )
 

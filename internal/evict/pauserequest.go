@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // PauseRequest asks for a pause, or for its end.
@@ -29,7 +29,7 @@ type Paused struct {
 
 // WriteText prints it for people.
 func (p Paused) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	if p.Stopped {
 		out.Printf("No cleave runs; this holds for the next one.\n")
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/admission"
+	"github.com/cleave-cri/cleave/internal/evict/admission"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/systemd"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/admission"
+	"github.com/cleave-cri/cleave/internal/evict/admission"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"

@@ -16,9 +16,9 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
-	"github.com/cleave-cri/cleave/internal/admission"
-	"github.com/cleave-cri/cleave/internal/cgroupagents"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
+	"github.com/cleave-cri/cleave/internal/evict/admission"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"

@@ -13,11 +13,11 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/cgroupagents"
-	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/crio"
-	"github.com/cleave-cri/cleave/internal/disks"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
+	"github.com/cleave-cri/cleave/internal/install/disks"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
@@ -255,7 +255,7 @@ func (i *Installer) examineMove(ctx context.Context, l disks.Layout, m *plannedM
 	if err != nil {
 		return err
 	}
-	m.Copy = fmt.Sprintf("copy %s of images to %s, while containerd runs", page.Bytes(clamp.Uint64(move.Bytes)), move.To)
+	m.Copy = fmt.Sprintf("copy %s of images to %s, while containerd runs", termtext.Bytes(clamp.Uint64(move.Bytes)), move.To)
 	if move.Inherits {
 		m.notes = append(m.notes, l.Images.Folder+" has the images of another install. They stay, and pods can use them without a pull")
 	} else {
@@ -299,7 +299,7 @@ func (i *Installer) checkRoomFor(ctx context.Context, move disks.Move, remedy st
 	f := place.Filesystem
 	if clamp.Uint64(move.Bytes) > f.AvailableBytes || f.InodesFree != nil && clamp.Uint64(move.Inodes) > *f.InodesFree {
 		return fmt.Errorf("%s has too little room: the images need %s and %d inodes, and it has %s free. %s",
-			move.To, page.Bytes(clamp.Uint64(move.Bytes)), move.Inodes, page.Bytes(f.AvailableBytes), remedy)
+			move.To, termtext.Bytes(clamp.Uint64(move.Bytes)), move.Inodes, termtext.Bytes(f.AvailableBytes), remedy)
 	}
 	if short := i.shortAfter(ctx, effect{images: move.To, copies: map[string]int64{move.To: move.Bytes}}); len(short) > 0 {
 		return fmt.Errorf("%s has too little room: the images would cause DiskPressure: %s. %s", move.To, short.Reasons(), remedy)
@@ -313,7 +313,7 @@ func (i *Installer) checkWayBack(ctx context.Context, p *install.Plan, outage bo
 	if err != nil || move.To == "" {
 		return err
 	}
-	p.Notes = append(p.Notes, fmt.Sprintf("%s of images are copied back to %s", page.Bytes(clamp.Uint64(move.Bytes)), move.To))
+	p.Notes = append(p.Notes, fmt.Sprintf("%s of images are copied back to %s", termtext.Bytes(clamp.Uint64(move.Bytes)), move.To))
 	if !outage {
 		p.Notes = append(p.Notes, "running containers may have files on the other disk: keep it mounted, and delete nothing there, until their pods are recreated")
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/disks"
+	"github.com/cleave-cri/cleave/internal/install/disks"
 )
 
 // bareInstaller has a node without programs or containerd, and with this state of its disks.

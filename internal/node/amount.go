@@ -2,7 +2,7 @@ package node
 
 import (
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
 )
 
 // amount is space and inodes.

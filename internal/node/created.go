@@ -14,7 +14,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/writes"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // traceNewFor is how long a disk is traced for a new container with a hostPath on it. By then a survey has found the

@@ -15,9 +15,9 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
-	"github.com/cleave-cri/cleave/internal/process"
-	"github.com/cleave-cri/cleave/internal/runtimes"
+	"github.com/cleave-cri/cleave/internal/node/runtimes"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 )

@@ -8,7 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Disk is one of the node's filesystems, with its roles and usage.
@@ -27,7 +27,7 @@ type Disk struct {
 // Label names it for people. Those in memory have no device to tell them apart.
 func (d Disk) Label() string {
 	if d.Type == "tmpfs" {
-		return "tmpfs on " + page.Name(cmp.Or(d.Top, d.Mountpoint))
+		return "tmpfs on " + termtext.Name(cmp.Or(d.Top, d.Mountpoint))
 	}
 	return cmp.Or(d.Source, d.Device.String())
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 )
 
 // ContinueHistory puts the samples of earlier processes before those of this one.

@@ -7,10 +7,10 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node/owners"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Holder is what one owner uses on a filesystem.
@@ -77,7 +77,7 @@ func (h Holder) OwnerID() string { return h.ID().who }
 
 // Label is namespace/name of a pod, or the name of another holder, safe to print.
 func (h Holder) Label() string {
-	return page.Name(Owner{Namespace: h.Namespace, Name: h.Name}.String())
+	return termtext.Name(Owner{Namespace: h.Namespace, Name: h.Name}.String())
 }
 
 // podPart is the class of a part of a pod's folders, whether or not the pod has ended.

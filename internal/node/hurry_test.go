@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats/index"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
 )
 
 // One fallocate gives no hint. Across the line it has its owner in little more than the second between two looks at the

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats/walk"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // mostListings and mostNames are how many folders and names of a tree are compared. A name takes 8 bytes.

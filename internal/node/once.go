@@ -13,9 +13,9 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
-	"github.com/cleave-cri/cleave/internal/runtimes"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/node/runtimes"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/writes"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/internal/node/owners"
-	"github.com/cleave-cri/cleave/internal/process"
 )
 
 // OwnersOf says whose some files and folders of the host are: by the ledger's folders, or else by who has them open, or

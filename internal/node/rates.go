@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 )
 
 // Rates are what has grown between two looks.

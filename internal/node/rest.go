@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // A node is at rest while its disks hardly change, even if pods come and go. Then only surveys publish node states, and

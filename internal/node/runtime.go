@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/internal/cristore"
+	"github.com/cleave-cri/cleave/internal/node/cristore"
 	"github.com/cleave-cri/cleave/kube"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/writes"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node/hoststate"
-	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 // Save saves what a process reads that starts while this one still runs.

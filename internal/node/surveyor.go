@@ -16,8 +16,8 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/node/hoststate"
+	"github.com/cleave-cri/cleave/internal/node/runtimes"
 	"github.com/cleave-cri/cleave/internal/node/tasks"
-	"github.com/cleave-cri/cleave/internal/runtimes"
 )
 
 // surveyor finds the owners of bytes and their places. One goroutine uses it.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	nodeinstall "github.com/cleave-cri/cleave/internal/install"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/kube"
 )
 

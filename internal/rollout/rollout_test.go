@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 	nodeinstall "github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/systemd"
 )

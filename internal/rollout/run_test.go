@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 )
 
 func TestReportSaysWhetherADaemonIsExpected(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/notready"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/notready"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/snapshot/split/fence"
 )
 

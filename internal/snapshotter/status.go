@@ -10,8 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/footprint"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/footprint"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/snapshot/split"
 )
 
@@ -250,7 +250,7 @@ func writeRoot(b *strings.Builder, name string, r split.RootStatus) error {
 }
 
 // size formats an amount, which is never negative.
-func size(n int64) string { return page.Bytes(uint64(max(n, 0))) }
+func size(n int64) string { return termtext.Bytes(uint64(max(n, 0))) }
 
 func ago(now, t time.Time) string {
 	if t.IsZero() {

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/balance"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/known"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/node/balance"
 )
 
 // BalanceRequest asks for the balances of the disks that the verdict describes.
@@ -72,7 +72,7 @@ func (s Status) addUnseen(out *Lines, r Disk) {
 		}
 	}
 	for _, h := range b.Hidden[:min(len(b.Hidden), shown)] {
-		say(int64(r.Pick(clamp.Uint64(h.Bytes), clamp.Uint64(h.Inodes))), "beneath the mount point "+page.Name(h.Mountpoint)+", where du can't see it")
+		say(int64(r.Pick(clamp.Uint64(h.Bytes), clamp.Uint64(h.Inodes))), "beneath the mount point "+termtext.Name(h.Mountpoint)+", where du can't see it")
 	}
 	say(b.SnapshotBytes, "only in "+snapshotsText(b))
 	say(b.OverwrittenBytes, "of overwritten data, in extents that files still use in part")
@@ -92,7 +92,7 @@ func (s Status) addUnseen(out *Lines, r Disk) {
 
 func problemsOf(b balance.Balance) (out []string) {
 	for _, p := range b.Problems {
-		out = append(out, "could not "+page.Name(p))
+		out = append(out, "could not "+termtext.Name(p))
 	}
 	return out
 }
@@ -102,14 +102,14 @@ func snapshotsText(b balance.Balance) string {
 	if len(names) > shown {
 		names = append(names[:shown:shown], "and more")
 	}
-	return "btrfs snapshots or unmounted subvolumes: " + page.Name(strings.Join(names, ", "))
+	return "btrfs snapshots or unmounted subvolumes: " + termtext.Name(strings.Join(names, ", "))
 }
 
 func spareLines(s *balance.Spare) (lines []string) {
 	if s == nil {
 		return nil
 	}
-	device, disk := page.Name(s.Device), page.Name(s.Disk)
+	device, disk := termtext.Name(s.Device), termtext.Name(s.Disk)
 	if s.AfterBytes > 0 {
 		lines = append(lines, fmt.Sprintf("%s of the disk %s is unallocated, right after partition %d", signedBytes(s.AfterBytes), disk, s.Partition))
 	}
@@ -123,7 +123,7 @@ func spareLines(s *balance.Spare) (lines []string) {
 }
 
 // writeBalance prints what the usage without an owner is. b may be nil.
-func writeBalance(out *page.Writer, b *balance.Balance, now time.Time) {
+func writeBalance(out *termtext.Writer, b *balance.Balance, now time.Time) {
 	if b == nil {
 		return
 	}
@@ -136,7 +136,7 @@ func writeBalance(out *page.Writer, b *balance.Balance, now time.Time) {
 	say(b.FilesBytes, "visible files")
 	others := b.HiddenBytes
 	for _, h := range b.Hidden {
-		say(h.Bytes, "beneath the mount point "+page.Name(h.Mountpoint))
+		say(h.Bytes, "beneath the mount point "+termtext.Name(h.Mountpoint))
 		others -= h.Bytes
 	}
 	say(others, "beneath other mount points")
@@ -155,10 +155,10 @@ func writeBalance(out *page.Writer, b *balance.Balance, now time.Time) {
 }
 
 // writeReserved says why the used and the free space of a full disk are less than its size.
-func (s Status) writeReserved(out *page.Writer) {
+func (s Status) writeReserved(out *termtext.Writer) {
 	for _, f := range s.Filesystems {
 		if f.ReservedBytes > f.CapacityBytes/25 && s.Describes(f) {
-			out.Printf("%s of %s is neither used nor free: it is %s.\n", page.Bytes(f.ReservedBytes), page.Name(f.Label()), f.reservedFor())
+			out.Printf("%s of %s is neither used nor free: it is %s.\n", termtext.Bytes(f.ReservedBytes), termtext.Name(f.Label()), f.reservedFor())
 		}
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // WriteBrief prints the verdict, the disks, and what keeps cleave from knowing or doing its work. [Status.WriteText]
@@ -34,7 +34,7 @@ func (s Status) Brief(now time.Time) gateway.Report {
 	}
 	s.addFix(&verdict)
 	var rest strings.Builder
-	out := page.NewWriter(&rest)
+	out := termtext.NewWriter(&rest)
 	s.Grew.write(out, now)
 	s.writeDisks(out)
 	s.writeReserved(out)
@@ -63,7 +63,7 @@ func (s Status) commandsAtRest() []string {
 }
 
 // writeDisks prints a line for each filesystem.
-func (s Status) writeDisks(out *page.Writer) {
+func (s Status) writeDisks(out *termtext.Writer) {
 	if len(s.Filesystems) == 0 {
 		return
 	}
@@ -76,8 +76,8 @@ func (s Status) writeDisks(out *page.Writer) {
 		if used, ok := f.InodesUsed(); ok && *f.InodesTotal > 0 {
 			inodes = fmt.Sprintf("%.0f%%", 100*float64(used)/float64(*f.InodesTotal))
 		}
-		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\n", page.Name(cmp.Or(f.Source, f.Device.String())), page.Name(cmp.Or(f.Top, f.Mountpoint)),
-			page.Bytes(f.CapacityBytes), page.Bytes(f.UsedBytes), page.Bytes(f.AvailableBytes), inodes, s.largestOn(f))
+		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\n", termtext.Name(cmp.Or(f.Source, f.Device.String())), termtext.Name(cmp.Or(f.Top, f.Mountpoint)),
+			termtext.Bytes(f.CapacityBytes), termtext.Bytes(f.UsedBytes), termtext.Bytes(f.AvailableBytes), inodes, s.largestOn(f))
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Disk is an assessment with the words for it.
@@ -30,7 +30,7 @@ func (d Disk) figure(n uint64) string {
 	if d.Inodes {
 		return strconv.FormatUint(n, 10)
 	}
-	return page.Bytes(n)
+	return termtext.Bytes(n)
 }
 
 // contents says what is on a filesystem by its roles.
@@ -58,7 +58,7 @@ func contents(roles []fsstats.Role) string {
 // name names a filesystem, with what is on it. Those in memory have no device to tell them apart.
 func (f FilesystemStatus) name() string {
 	if slices.Contains(f.Roles, fsstats.Machine) && f.Type != "tmpfs" {
-		return f.Label() + " on " + page.Name(cmp.Or(f.Top, f.Mountpoint))
+		return f.Label() + " on " + termtext.Name(cmp.Or(f.Top, f.Mountpoint))
 	}
 	return fmt.Sprintf("%s (%s)", f.Label(), contents(f.Roles))
 }
@@ -96,7 +96,7 @@ func (s Status) lineText(d Disk) string {
 func (d Disk) marksText() string {
 	text := "below " + d.figure(d.Line)
 	if soft := d.Soft(); soft != nil {
-		if text += " after " + page.Roughly(soft.GraceSeconds); d.Hard() != nil {
+		if text += " after " + termtext.Roughly(soft.GraceSeconds); d.Hard() != nil {
 			text += ", and at once below " + d.figure(d.Hard().Least)
 		}
 	}

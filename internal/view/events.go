@@ -8,11 +8,11 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/episode"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Shortage describes the disk of a signal with so much available, as the first lines of `cleave status`
@@ -79,13 +79,13 @@ func (s Status) EvictionNote(e engine.Eviction, usage string, requestBytes *int6
 		return episode.CleaveSays + note + " That data stays, and the pod was evicted to stop it from writing more."
 	}
 	if requestBytes != nil && len(e.Offenders) == 0 && signal.Resource() == engine.EphemeralStorage {
-		note += " The pod requests " + page.Bytes(clamp.Uint64(*requestBytes)) + "."
+		note += " The pod requests " + termtext.Bytes(clamp.Uint64(*requestBytes)) + "."
 	}
 	if e.WithinRequest {
 		note += " The eviction overrode its request: evicting all less protected pods would not have made enough room."
 	}
 	for _, o := range e.Offenders {
-		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(clamp.Uint64(o.Usage.Value())), page.Bytes(clamp.Uint64(o.Request.Value())))
+		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, termtext.Bytes(clamp.Uint64(o.Usage.Value())), termtext.Bytes(clamp.Uint64(o.Request.Value())))
 	}
 	return episode.CleaveSays + note
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/evict"
-	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 

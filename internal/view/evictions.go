@@ -11,12 +11,12 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/episode"
-	"github.com/cleave-cri/cleave/internal/episode/account"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // EvictionsRequest says what the past evictions are wanted for, and so how far the journal is read.
@@ -78,7 +78,7 @@ func (s Status) Kept(now time.Time) (out []episode.Kept) {
 			if h.Name == node.HolderNone { // only a part of that is in the volume
 				var bytes, inodes uint64
 				for _, part := range h.Largest {
-					if fsstats.Within(page.Unname(part.Path), k.Name) {
+					if fsstats.Within(termtext.Unname(part.Path), k.Name) {
 						bytes, inodes = bytes+part.Bytes, inodes+part.Inodes
 					}
 				}

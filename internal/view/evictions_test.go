@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
 )
 
 func TestLastEpisode(t *testing.T) {

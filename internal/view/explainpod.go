@@ -12,10 +12,10 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/episode"
-	"github.com/cleave-cri/cleave/internal/episode/account"
-	"github.com/cleave-cri/cleave/internal/flight"
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
+	"github.com/cleave-cri/cleave/internal/evict/flight"
 )
 
 // FetchOrder asks where a pod ranks and why; without one, which pods would be evicted first.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/enospc"
-	"github.com/cleave-cri/cleave/internal/kernellimits"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/node/kernellimits"
 )
 
 // Failures are what gives "no space left on device", whatever the disks have free now.
@@ -86,7 +86,7 @@ func LimitLines(limits []kernellimits.Limit) (lines []string) {
 		if text += " (" + l.Sysctl + ")"; l.Holder != "" && l.Held > 1 {
 			text += fmt.Sprintf("; %s has %d", l.Holder, l.Held)
 		}
-		lines = append(lines, page.Name(text))
+		lines = append(lines, termtext.Name(text))
 	}
 	return atMost(lines, "more limit")
 }

@@ -8,10 +8,10 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Surveyed returns a newer status that has [Status.Prunable], if the verdict needs that and the peer can tell.
@@ -64,7 +64,7 @@ func (s Status) WithFix() Status {
 	for _, r := range s.Described() {
 		f := s.Filesystem(r.Device)
 		n.Targets = append(n.Targets, fix.Target{
-			Disk: r.Disk, Name: page.Name(f.Label()), HasImages: slices.Contains(f.Roles, fsstats.ImageFS), ReserveBytes: f.UsedReserveBytes(),
+			Disk: r.Disk, Name: termtext.Name(f.Label()), HasImages: slices.Contains(f.Roles, fsstats.ImageFS), ReserveBytes: f.UsedReserveBytes(),
 			Holders: r.Rank(s.Owners()), Missing: s.missing(r, f),
 			Others: slices.Concat(s.growSteps(r), s.unseenSteps(r), s.dockerSteps()), Lasting: s.lastingSteps(r),
 			Question: func(d fix.Disk, h node.Holder) fix.Step { return s.question(r, d, s.visible(r, h)) },

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/balance"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/balance"
 	"github.com/cleave-cri/cleave/kube"
 )
 

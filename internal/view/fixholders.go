@@ -4,10 +4,10 @@ import (
 	"cmp"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/known"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // question says what to do about what is left of a holder after the other steps.
@@ -30,7 +30,7 @@ func (s Status) question(r Disk, d fix.Disk, h node.Holder) fix.Step {
 	case h.UID != "" && prune != "":
 		text = "run `" + prune + "` in " + name + ": it deletes " + loses
 	case h.UID != "":
-		text = "ask the owner of " + page.Name(cmp.Or(spec.Owner, "pod "+h.Namespace+"/"+h.Name)) + " what may go of its " + d.Format(a)
+		text = "ask the owner of " + termtext.Name(cmp.Or(spec.Owner, "pod "+h.Namespace+"/"+h.Name)) + " what may go of its " + d.Format(a)
 		if r.amountOf(Evictable(h)) < r.amountOf(h)/2 {
 			text += ": the data stays if the pod is deleted"
 		} else if spec.Stays != "" {
@@ -49,7 +49,7 @@ func (s Status) question(r Disk, d fix.Disk, h node.Holder) fix.Step {
 	case data.Ask != "" && covered.Bytes == 0 && s.GroupOf(h).Data != nil && data.Kind != "":
 		text = name + " (" + data.Mark() + "): " + data.Ask
 	case data.Ask != "" && covered.Bytes == 0:
-		text = page.Name(data.Name+" in "+data.Root) + " (" + data.Mark() + "): " + data.Ask
+		text = termtext.Name(data.Name+" in "+data.Root) + " (" + data.Mark() + "): " + data.Ask
 	case len(h.Parts) > 0 && h.Parts[0].Class == node.ClassHostOpen:
 		text = "have " + name + " reopen its files, or restart it: it keeps " + d.Format(a) + " of deleted files"
 	default:
@@ -73,7 +73,7 @@ func (s Status) FolderOnHost(r Disk, h node.Holder) string {
 	case h.UID != "" && len(h.Parts) > 0 && h.Parts[0].Class == node.ClassHostPath:
 		return h.Parts[0].Name
 	case h.Name == node.HolderNone && r.hasMuch(h):
-		return page.Unname(h.Largest[0].Path)
+		return termtext.Unname(h.Largest[0].Path)
 	}
 	return ""
 }
@@ -104,7 +104,7 @@ func (s Status) dataOf(r Disk, h node.Holder) (data known.Data) {
 	case g.Data != nil:
 		data = *g.Data
 	case r.hasMuch(h):
-		data, _ = known.Lookup(page.Unname(h.Largest[0].Path))
+		data, _ = known.Lookup(termtext.Unname(h.Largest[0].Path))
 	case len(h.Parts) > 0:
 		data, _ = known.Lookup(h.Parts[0].Path)
 	}

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/known"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // lastingSteps say what keeps a disk from filling again: mostly that concerns the owner that WHO names first.
@@ -24,7 +24,7 @@ func (s Status) lastingSteps(r Disk) (steps []fix.Step) {
 		add("", s.remedy(r, named[0]))
 	}
 	if logs := s.dockerLogs(r); len(logs) > 0 {
-		add("", "recreate the container "+page.Name(logs[0].Container)+" with `--log-opt max-size=10m`, or set log-opts in /etc/docker/daemon.json first")
+		add("", "recreate the container "+termtext.Name(logs[0].Container)+" with `--log-opt max-size=10m`, or set log-opts in /etc/docker/daemon.json first")
 	}
 	switch idle := s.idleFor(r); {
 	case idle != nil && (images == 0 || r.PullFails || images > 0 && r.amountOf(named[images]) > r.Capacity/5):
@@ -47,7 +47,7 @@ const restartLater = "; restart it only once the disk has room"
 func (s Status) remedy(r Disk, h node.Holder) string {
 	elsewhere := "a disk of its own"
 	if idle := s.idleFor(r); idle != nil {
-		elsewhere = page.Name(cmp.Or(idle.Mountpoint, idle.Source))
+		elsewhere = termtext.Name(cmp.Or(idle.Mountpoint, idle.Source))
 	}
 	data := s.dataOf(r, h)
 	hostPath, mounted := s.hostPathOf(r, h)
@@ -55,24 +55,24 @@ func (s Status) remedy(r Disk, h node.Holder) string {
 	case data == known.Outside(), data.Name != "" && !data.Keep, h.Name == brokenPulls:
 		return ""
 	case mounted && (data.Name == "" || prune != ""):
-		return "give " + page.Name(hostPath.Owner) + " a claim in place of " + page.Name(hostPath.Path) + ", or put that on " + elsewhere + ": no limit covers a hostPath"
+		return "give " + termtext.Name(hostPath.Owner) + " a claim in place of " + termtext.Name(hostPath.Path) + ", or put that on " + elsewhere + ": no limit covers a hostPath"
 	case len(h.Parts) > 0 && (h.UID != "" || len(s.GroupOf(h).Pods) > 0):
 		return s.podRemedy(r, h, elsewhere)
 	case data.Name == known.Docker, data.Name == known.BuildKit:
-		return "prune " + data.Name + " on a schedule, or put " + page.Name(data.Root) + " on " + elsewhere
+		return "prune " + data.Name + " on a schedule, or put " + termtext.Name(data.Root) + " on " + elsewhere
 	case h.Writer != "" && len(h.Largest) > 0 && strings.Contains(h.Largest[0].Path, ".log"):
 		return "rotate the logs of " + h.Label() + " by size, as with logrotate's maxsize"
 	case h.Name == node.HolderNone:
 		return "if the files without an owner are needed, enlarge the disk, or put them on " + elsewhere
 	}
-	return "enlarge the disk, or put " + page.Name(cmp.Or(data.Root, "the files of "+h.Name)) + " on " + elsewhere
+	return "enlarge the disk, or put " + termtext.Name(cmp.Or(data.Root, "the files of "+h.Name)) + " on " + elsewhere
 }
 
 func (s Status) podRemedy(r Disk, h node.Holder, elsewhere string) string {
 	part := slices.MaxFunc(h.Parts, func(a, b node.HeldPart) int { return cmp.Compare(r.Pick(a.Bytes, a.Inodes), r.Pick(b.Bytes, b.Inodes)) })
 	spec, who := s.PodSpecs[h.UID], "the "+h.Label()
 	if h.UID != "" {
-		who = cmp.Or(page.Name(spec.Owner), h.Label())
+		who = cmp.Or(termtext.Name(spec.Owner), h.Label())
 	}
 	claim := "give " + who + " a claim for these files: "
 	switch {
@@ -91,7 +91,7 @@ func (s Status) podRemedy(r Disk, h node.Holder, elsewhere string) string {
 	case spec.Critical:
 		return claim + "limits are not enforced on a static or critical pod"
 	case part.Class == node.ClassVolumes:
-		return "give " + who + " a claim in place of its " + strings.TrimSpace("volume "+page.Name(part.Name)) + ", or a sizeLimit, above which the pod is evicted"
+		return "give " + who + " a claim in place of its " + strings.TrimSpace("volume "+termtext.Name(part.Name)) + ", or a sizeLimit, above which the pod is evicted"
 	}
 	return "give " + who + " a claim for these files, or a limit of ephemeral-storage, above which the pod is evicted"
 }

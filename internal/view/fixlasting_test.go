@@ -7,10 +7,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/cleave-cri/cleave/internal/enospc"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/idledisk"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/idledisk"
 )
 
 func TestAnswersEndInARemedy(t *testing.T) {

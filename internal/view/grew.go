@@ -9,10 +9,10 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // shownChanges is how many owners and kinds of data that grew are named, shownEvictions how many
@@ -79,7 +79,7 @@ func withoutMoves(g archive.Growth, h archive.History, now history.Sample, holde
 	return g.Limited(names, h.GrowthOf(now, kinds))
 }
 
-func (g *Grew) write(out *page.Writer, now time.Time) {
+func (g *Grew) write(out *termtext.Writer, now time.Time) {
 	if g == nil {
 		return
 	}
@@ -111,7 +111,7 @@ func (g *Grew) write(out *page.Writer, now time.Time) {
 	}
 	earlier := max(len(g.Evicted)-shownEvictions, 0)
 	for _, e := range g.Evicted[earlier:] {
-		out.Printf("GONE   %s %s evicted %s%s\n", clock(e.At, now), e.By, page.Name(e.Pod), strings.TrimSuffix(": "+page.Name(e.Had), ": "))
+		out.Printf("GONE   %s %s evicted %s%s\n", clock(e.At, now), e.By, termtext.Name(e.Pod), strings.TrimSuffix(": "+termtext.Name(e.Had), ": "))
 	}
 	if earlier > 0 {
 		out.Printf("       and %d before (`cleave timeline`)\n", earlier)
@@ -132,7 +132,7 @@ func notable(changes []archive.Change, capacity history.Amount) []archive.Change
 func change(a, capacity history.Amount) string {
 	text := "+" + figure(a, false)
 	if a.Bytes < 0 {
-		text = "-" + page.Bytes(uint64(-a.Bytes))
+		text = "-" + termtext.Bytes(uint64(-a.Bytes))
 	}
 	if a.MostlyInodes(capacity) {
 		text += fmt.Sprintf(" and %+d inodes", a.Inodes)
@@ -144,5 +144,5 @@ func figure(a history.Amount, inodes bool) string {
 	if inodes {
 		return fmt.Sprintf("%d inodes", a.Inodes)
 	}
-	return page.Bytes(uint64(max(a.Bytes, 0)))
+	return termtext.Bytes(uint64(max(a.Bytes, 0)))
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/known"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
@@ -33,7 +33,7 @@ func (d Disk) largestPath(h node.Holder) string {
 	if len(all) == 0 {
 		return ""
 	}
-	path := page.Name(slices.MaxFunc(all, func(a, b node.KnownUsage) int {
+	path := termtext.Name(slices.MaxFunc(all, func(a, b node.KnownUsage) int {
 		return cmp.Compare(d.Pick(a.Bytes, a.Inodes), d.Pick(b.Bytes, b.Inodes))
 	}).Path)
 	if len(path) > longestPath {

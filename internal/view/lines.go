@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Lines are a verdict, or a part of one.
@@ -14,7 +14,7 @@ type Lines []gateway.Line
 // add adds a line for each text, the first with the label. An error that is quoted may have several lines.
 func (l *Lines) add(label string, texts ...string) {
 	for _, text := range texts {
-		for line := range strings.SplitSeq(shortIDs(page.Text(text)), "\n") {
+		for line := range strings.SplitSeq(shortIDs(termtext.Text(text)), "\n") {
 			*l, label = append(*l, gateway.Line{Label: label, Text: line}), ""
 		}
 	}
@@ -29,10 +29,10 @@ func (l *Lines) addLook(commands []string) {
 
 // addSentence adds a line that begins in the column of the labels.
 func (l *Lines) addSentence(text string) {
-	*l = append(*l, gateway.Line{Text: shortIDs(page.Text(text)), Sentence: true})
+	*l = append(*l, gateway.Line{Text: shortIDs(termtext.Text(text)), Sentence: true})
 }
 
-func (l Lines) write(out *page.Writer) {
+func (l Lines) write(out *termtext.Writer) {
 	for _, line := range l {
 		out.Printf("%s\n", line)
 	}
@@ -43,5 +43,5 @@ func atMost(lines []string, rest string) []string {
 	if len(lines) <= shown+1 {
 		return lines
 	}
-	return append(lines[:shown], "and "+page.Count(len(lines)-shown, rest)+" (--output json has all)")
+	return append(lines[:shown], "and "+termtext.Count(len(lines)-shown, rest)+" (--output json has all)")
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/shell"
 )
 
 // commands are the next ones to look further with.
@@ -80,5 +80,5 @@ func (d Disk) mainFolder(h node.Holder) string {
 	if k.Inodes <= 1 || strings.ContainsAny(k.Path, "*…") || d.Pick(k.Bytes, k.Inodes) <= d.amountOf(h)/2 {
 		return ""
 	}
-	return page.Unname(k.Path)
+	return termtext.Unname(k.Path)
 }

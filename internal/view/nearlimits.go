@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/podusage"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 )
 
 // withNearLimits asks for the pods that are near a limit. An older cleave does not know them.

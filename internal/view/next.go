@@ -12,12 +12,12 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/enospc"
-	"github.com/cleave-cri/cleave/internal/episode/account"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
 	"github.com/cleave-cri/cleave/internal/evict/decisions"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // NextPods are the pods that would be evicted first if a filesystem were short and nothing could be
@@ -60,7 +60,7 @@ type NextPod struct {
 }
 
 // String is namespace/name, safe to print.
-func (p NextPod) String() string { return page.Name(p.Namespace + "/" + p.Name) }
+func (p NextPod) String() string { return termtext.Name(p.Namespace + "/" + p.Name) }
 
 // nextPods lists them for each filesystem, in the engine's ranking.
 func nextPods(records []record.Record) (out []NextPods) {
@@ -117,7 +117,7 @@ func nextPods(records []record.Record) (out []NextPods) {
 const shownNext = 3
 
 // writeText prints one line.
-func (n NextPods) writeText(out *page.Writer) {
+func (n NextPods) writeText(out *termtext.Writer) {
 	state := "if " + explain.Rounded(n.Threshold)
 	if n.Met {
 		state = "now that " + explain.Rounded(n.Threshold)
@@ -206,7 +206,7 @@ func explained(records []record.Record, left []node.Unranked, pod string) (out E
 
 // WriteText prints it for people.
 func (e Explained) WriteText(w io.Writer, now time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	down := len(e.Failing) > 0 && !e.Failing[0].Restarted // the verdict says why, and its rank is beside the point
 	var held Lines
 	addHolds(&held, e.HeldBack)

@@ -11,8 +11,8 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // shortNode is the status after a pass on a node with one disk of 100 GiB, of which 40 are left: twelve
@@ -53,7 +53,7 @@ func TestTheNextPodsToGo(t *testing.T) {
 		}
 	}
 	var text strings.Builder
-	s.Write(page.NewWriter(&text), time.Now())
+	s.Write(termtext.NewWriter(&text), time.Now())
 	want := "  if nodefs.available < 10Gi, cleave would evict only a pod that has caused that. The order among such pods:" +
 		" shop/web-11\\x1b[2J, shop/web-10\\x1b[2J, shop/web-9\\x1b[2J, 8 more.\n  cleave only reports: no pod is evicted"
 	if !strings.Contains(text.String(), want) {
@@ -73,7 +73,7 @@ func TestADiskThatWillSoonBeShortIsNotCalm(t *testing.T) {
 		s := ReclaimOf(shortNode())
 		s.Coming = []engine.Coming{{Threshold: shortNode().Pass.Config.Thresholds[0], In: in}}
 		var text strings.Builder
-		if s.Write(page.NewWriter(&text), time.Now()); !strings.HasPrefix(text.String(), want) {
+		if s.Write(termtext.NewWriter(&text), time.Now()); !strings.HasPrefix(text.String(), want) {
 			t.Errorf("%s", &text)
 		}
 	}

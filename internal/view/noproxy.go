@@ -1,6 +1,6 @@
 package view
 
-import "github.com/cleave-cri/cleave/internal/page"
+import "github.com/cleave-cri/cleave/internal/lib/termtext"
 
 // NoProxy is about a cleave that runs as an ordinary pod, and sees none of the kubelet's calls.
 type NoProxy struct {
@@ -8,7 +8,7 @@ type NoProxy struct {
 	NRI *bool `json:"nri,omitempty"`
 }
 
-func (n *NoProxy) write(out *page.Writer) {
+func (n *NoProxy) write(out *termtext.Writer) {
 	if n != nil {
 		out.Printf("\ncleave runs without the proxy, which adds the split, corrected figures, guarded pulls and the kubelet's wait.\n")
 	}

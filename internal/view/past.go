@@ -13,15 +13,15 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/episode"
-	"github.com/cleave-cri/cleave/internal/episode/account"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/evict/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
-	"github.com/cleave-cri/cleave/internal/kubeletwait"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
 )
 
 // Who did something about a full disk.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
@@ -37,7 +37,7 @@ func (s PlaceStatus) Callers() string {
 	return strings.Join(names, ", ")
 }
 
-func (s PlaceStatus) Write(out *page.Writer) {
+func (s PlaceStatus) Write(out *termtext.Writer) {
 	switch {
 	case s.Problem != "":
 	case s.Taken:

@@ -18,7 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Collected is a [plan.Collected] that can be printed.
@@ -48,7 +48,7 @@ type Plan plan.Plan
 
 // WriteText prints a plan for people.
 func (all Plan) WriteText(w io.Writer, now time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	if len(all) == 0 {
 		out.Printf("Nothing would be reclaimed for any filesystem.\n")
 	}
@@ -57,7 +57,7 @@ func (all Plan) WriteText(w io.Writer, now time.Time) error {
 	written := map[string]engine.Signal{}
 	for _, p := range slices.SortedStableFunc(slices.Values(all), func(a, b plan.Planned) int { return short(b) - short(a) }) {
 		var body strings.Builder
-		writePlanned(page.NewWriter(&body), p, now)
+		writePlanned(termtext.NewWriter(&body), p, now)
 		title := fmt.Sprintf("If %s were short:", p.Signal)
 		if p.Short != "" {
 			title = fmt.Sprintf("%s is short:", p.Short)
@@ -78,7 +78,7 @@ func (all Plan) WriteText(w io.Writer, now time.Time) error {
 	return out.Err()
 }
 
-func writePlanned(out *page.Writer, p plan.Planned, now time.Time) {
+func writePlanned(out *termtext.Writer, p plan.Planned, now time.Time) {
 	for _, s := range p.Steps {
 		writeStep(out, s, p.Names)
 		for _, reason := range stays(p, s, now) {
@@ -128,7 +128,7 @@ func stays(p plan.Planned, s record.Step, now time.Time) (out []string) {
 		if ended == 0 {
 			return []string{"no container has ended"}
 		}
-		out = append(out, fmt.Sprintf("kept: %s; the last instance of a container stays until its pod is deleted", page.Count(ended, "dead container")))
+		out = append(out, fmt.Sprintf("kept: %s; the last instance of a container stays until its pod is deleted", termtext.Count(ended, "dead container")))
 	case s.Kind == engine.OldLogs:
 		out = append(out, "this disk has no rotated logs and no logs of deleted pods")
 	case s.Kind == engine.HostFiles:
@@ -139,7 +139,7 @@ func stays(p plan.Planned, s record.Step, now time.Time) (out []string) {
 
 // WriteText prints what was deleted, or would be.
 func (c Collected) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	switch {
 	case len(c.Steps) == 0 && c.Problem == "":
 		out.Printf("Nothing to delete under the kubelet's garbage collection settings.\n")
@@ -159,7 +159,7 @@ func (c Collected) WriteText(w io.Writer, _ time.Time) error {
 }
 
 // writeStep prints a step: the items, the rule for each, the expected space and, after Run, the outcome.
-func writeStep(out *page.Writer, step record.Step, names map[string]string) {
+func writeStep(out *termtext.Writer, step record.Step, names map[string]string) {
 	var expected, actual int64
 	unknown := 0
 	for _, item := range step.Items {
@@ -170,7 +170,7 @@ func writeStep(out *page.Writer, step record.Step, names map[string]string) {
 			size = signedBytes(*item.ExpectedBytes)
 			expected += *item.ExpectedBytes
 		}
-		out.Printf("  %s  %s  %s", cmp.Or(names[item.ID], page.Name(item.ID)), item.Reason(), size)
+		out.Printf("  %s  %s  %s", cmp.Or(names[item.ID], termtext.Name(item.ID)), item.Reason(), size)
 		if item.ActualBytes != nil {
 			actual += item.FreedBytes()
 			out.Printf("  freed %s", signedBytes(item.FreedBytes()))
@@ -198,7 +198,7 @@ func writeStep(out *page.Writer, step record.Step, names map[string]string) {
 
 func signedBytes(bytes int64) string {
 	if bytes < 0 {
-		return "-" + page.Bytes(uint64(-bytes))
+		return "-" + termtext.Bytes(uint64(-bytes))
 	}
-	return page.Bytes(uint64(bytes))
+	return termtext.Bytes(uint64(bytes))
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // TestWriteStep: a step says what it is to free and, once it has run, what it has freed.
@@ -21,7 +21,7 @@ func TestWriteStep(t *testing.T) {
 	} {
 		var out strings.Builder
 		step := record.Step{Kind: engine.UnusedImages, Items: []record.Item{{ID: "sha256:1", Rule: "GAP-25", ExpectedBytes: &size, ActualBytes: actual}}}
-		if writeStep(page.NewWriter(&out), step, nil); out.String() != want {
+		if writeStep(termtext.NewWriter(&out), step, nil); out.String() != want {
 			t.Errorf("got %q, want %q", &out, want)
 		}
 	}

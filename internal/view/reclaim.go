@@ -10,13 +10,13 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/decisions"
+	"github.com/cleave-cri/cleave/internal/evict/flight"
+	"github.com/cleave-cri/cleave/internal/evict/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
-	"github.com/cleave-cri/cleave/internal/flight"
-	"github.com/cleave-cri/cleave/internal/kubeletwait"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 )
@@ -135,7 +135,7 @@ func ExplainRanking(s evict.Status, r ExplainRequest) (Explained, error) {
 const shownPods = 10
 
 // Write prints it for people.
-func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
+func (s *ReclaimStatus) Write(out *termtext.Writer, now time.Time) {
 	switch {
 	case s.Problem != "":
 	case s.LookedAt == nil:
@@ -149,7 +149,7 @@ func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 			what = fmt.Sprintf("%s will be short in %s at the present speed", s.Coming[0].Threshold.Signal, s.Coming[0].In.Round(time.Second))
 		}
 		out.Printf("Reclaim: %s (%s ago); since the start %s deleted, %s freed, %s evicted.\n", what, now.Sub(*s.LookedAt).Round(time.Second),
-			page.Count(s.Counts.Deleted, "item"), page.Bytes(clamp.Uint64(s.Counts.GainedBytes)), page.Count(s.Counts.Evicted, "pod"))
+			termtext.Count(s.Counts.Deleted, "item"), termtext.Bytes(clamp.Uint64(s.Counts.GainedBytes)), termtext.Count(s.Counts.Evicted, "pod"))
 		out.Printf("  thresholds: %s\n", explain.Rounded(s.Thresholds.String()))
 		for _, n := range s.Next {
 			n.writeText(out)
@@ -185,7 +185,7 @@ func (s *ReclaimStatus) faults() (out []string) {
 		out = append(out, "cleave deletes and evicts nothing: paused "+s.Paused)
 	}
 	if s.LeftOutCount > 0 {
-		out = append(out, "cleave neither ranks nor evicts "+page.Count(s.LeftOutCount, "pod"))
+		out = append(out, "cleave neither ranks nor evicts "+termtext.Count(s.LeftOutCount, "pod"))
 	}
 	k := cmp.Or(s.Kube, &evict.ReportStatus{})
 	if k.Tainted != nil && *k.Tainted {

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Requests are the ephemeral storage that this node's workloads request, what they use, and what
@@ -38,7 +38,7 @@ func FetchRequests(ctx context.Context, socket string) (r Requests, err error) {
 
 // WriteText prints them for people.
 func (r Requests) WriteText(w io.Writer, now time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	if len(r) == 0 {
 		out.Printf("No workload seen yet.\n")
 		return out.Err()
@@ -51,19 +51,19 @@ func (r Requests) WriteText(w io.Writer, now time.Time) error {
 		if n == nil {
 			return "-"
 		}
-		return page.Bytes(clamp.Uint64(*n))
+		return termtext.Bytes(clamp.Uint64(*n))
 	}
 	for _, x := range r {
 		request, limit := amount(x.RequestBytes), amount(x.LimitBytes)
 		if x.Suggestion.Verdict == peaks.Unknown {
 			request, limit = "?", "?"
 		}
-		line(page.Name(x.Name), fmt.Sprint(x.Pods), request, limit, page.Bytes(x.PeakBytes), span(max(0, x.LastSeen.Sub(x.FirstSeen))), x.advice()+x.caveat())
+		line(termtext.Name(x.Name), fmt.Sprint(x.Pods), request, limit, termtext.Bytes(x.PeakBytes), span(max(0, x.LastSeen.Sub(x.FirstSeen))), x.advice()+x.caveat())
 		if x.Suggestion.Verdict == peaks.Keep || len(x.Containers) < 2 {
 			continue
 		}
 		for _, name := range slices.Sorted(maps.Keys(x.Containers)) {
-			line("  container "+page.Name(name), "", "", "", page.Bytes(x.Containers[name]), "", "")
+			line("  container "+termtext.Name(name), "", "", "", termtext.Bytes(x.Containers[name]), "", "")
 		}
 	}
 	if err := table.Flush(); err != nil {
@@ -76,9 +76,9 @@ func (r Requests) WriteText(w io.Writer, now time.Time) error {
 }
 
 func (x Request) advice() string {
-	request := "request " + page.Bytes(clamp.Uint64(x.Suggestion.RequestBytes))
+	request := "request " + termtext.Bytes(clamp.Uint64(x.Suggestion.RequestBytes))
 	if l := x.Suggestion.LimitBytes; l != nil && *l != *x.LimitBytes {
-		request += ", limit " + page.Bytes(clamp.Uint64(*l))
+		request += ", limit " + termtext.Bytes(clamp.Uint64(*l))
 	}
 	switch x.Suggestion.Verdict {
 	case peaks.Set:

@@ -1,7 +1,7 @@
 package view
 
 import (
-	"github.com/cleave-cri/cleave/internal/admission"
+	"github.com/cleave-cri/cleave/internal/evict/admission"
 )
 
 // restartWarning goes with the troubles whose remedy is a restart of the kubelet, while a threshold of a disk is met.

@@ -3,7 +3,7 @@ package view
 import (
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
 )
 
 // Samples are the filesystems of a status as the archive has them, to be shown beside it. One that does not answer is

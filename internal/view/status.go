@@ -14,18 +14,18 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 	"github.com/cleave-cri/cleave/internal/crio"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/footprint"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/lib/footprint"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/balance"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/podusage"
-	"github.com/cleave-cri/cleave/internal/runtimes"
+	"github.com/cleave-cri/cleave/internal/node/runtimes"
 	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
 	"github.com/cleave-cri/cleave/proxy"
 )
@@ -257,13 +257,13 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 // Report is all of a status for people.
 func (s Status) Report(now time.Time) gateway.Report {
 	var rest strings.Builder
-	out := page.NewWriter(&rest)
+	out := termtext.NewWriter(&rest)
 	s.Grew.write(out, now)
 	s.writeDaemon(out, now)
 	for _, fs := range s.Filesystems {
-		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, page.Name(cmp.Or(fs.Top, fs.Mountpoint)), RoleNames(fs.Roles))
+		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, termtext.Name(cmp.Or(fs.Top, fs.Mountpoint)), RoleNames(fs.Roles))
 		out.Printf("  capacity %s, used %s, available %s, %s\n",
-			page.Bytes(fs.CapacityBytes), page.Bytes(fs.UsedBytes), page.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
+			termtext.Bytes(fs.CapacityBytes), termtext.Bytes(fs.UsedBytes), termtext.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
 		writeAccount(out, fs, now)
 		writeBalance(out, fs.Balance, now)
 	}
@@ -272,7 +272,7 @@ func (s Status) Report(now time.Time) gateway.Report {
 }
 
 // writeProcess prints cleave's process and the runtime.
-func (s Status) writeProcess(out *page.Writer, now time.Time) {
+func (s Status) writeProcess(out *termtext.Writer, now time.Time) {
 	runtime := fmt.Sprintf("%s %s", s.Runtime.Name, s.Runtime.Version)
 	if s.Runtime.Error != "" {
 		runtime = "UNREACHABLE: " + s.Runtime.Error
@@ -299,7 +299,7 @@ func (s Status) writeProcess(out *page.Writer, now time.Time) {
 }
 
 // writeDaemon prints the state of cleave's parts, and the places of the roles. Each problem has a line that begins with "!".
-func (s Status) writeDaemon(out *page.Writer, now time.Time) {
+func (s Status) writeDaemon(out *termtext.Writer, now time.Time) {
 	s.writeProcess(out, now)
 	if s.Last != nil && len(s.Short) == 0 { // otherwise the verdict has it
 		out.Printf("\nLast action: %s\n", s.Last.text(now))
@@ -312,7 +312,7 @@ func (s Status) writeDaemon(out *page.Writer, now time.Time) {
 		out.Printf("The split snapshotter works (`cleave snapshotter status` has its figures).\n")
 	}
 	if l := s.Limits; l != nil && l.Limited+l.Without > 0 {
-		out.Printf("Limits: set on %s, missing on %d\n", page.Count(l.Limited, "writable layer"), l.Without)
+		out.Printf("Limits: set on %s, missing on %d\n", termtext.Count(l.Limited, "writable layer"), l.Without)
 	}
 	s.Logs.Write(out)
 	if s.CRIO != nil {
@@ -328,7 +328,7 @@ func (s Status) writeDaemon(out *page.Writer, now time.Time) {
 	tw, flush := out.Table()
 	tw.Printf("ROLE\tDEVICE\tPATH\n")
 	for _, r := range s.Roles {
-		tw.Printf("%s\t%s\t%s\n", r.Role, r.Filesystem.Device, page.Name(r.Reported))
+		tw.Printf("%s\t%s\t%s\n", r.Role, r.Filesystem.Device, termtext.Name(r.Reported))
 	}
 	flush()
 	for _, fault := range s.faults(now) {
@@ -340,15 +340,15 @@ func (s Status) writeDaemon(out *page.Writer, now time.Time) {
 const shown = 3
 
 // writeAccount prints the usage by class.
-func writeAccount(out *page.Writer, a FilesystemStatus, now time.Time) {
+func writeAccount(out *termtext.Writer, a FilesystemStatus, now time.Time) {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	tw := page.NewWriter(table)
+	tw := termtext.NewWriter(table)
 	for _, c := range a.Classes {
 		note := ""
 		if c.Unmeasured > 0 {
 			note = fmt.Sprintf("  + %d not measured", c.Unmeasured)
 		}
-		tw.Printf("  %s\t%s\t%d inodes\t%s\n", c.Class, page.Bytes(c.Bytes), c.Inodes, note)
+		tw.Printf("  %s\t%s\t%d inodes\t%s\n", c.Class, termtext.Bytes(c.Bytes), c.Inodes, note)
 	}
 	inodes := "-"
 	if a.UnattributedInodes != nil {
@@ -357,7 +357,7 @@ func writeAccount(out *page.Writer, a FilesystemStatus, now time.Time) {
 	tw.Printf("  %s\t%s\t%s\t\n", node.HolderNone, signedBytes(a.UnattributedBytes), inodes)
 	_ = table.Flush() //nolint:errcheck // the error is kept in out
 	for _, k := range a.Known[:min(len(a.Known), shown)] {
-		out.Printf("    including %s: %s, %d inodes\n", k.Path, page.Bytes(k.Bytes), k.Inodes)
+		out.Printf("    including %s: %s, %d inodes\n", k.Path, termtext.Bytes(k.Bytes), k.Inodes)
 	}
 	if n := len(a.Known) - shown; n > 0 {
 		out.Printf("    and %d more folders (--output json has all)\n", n)
@@ -366,7 +366,7 @@ func writeAccount(out *page.Writer, a FilesystemStatus, now time.Time) {
 		out.Printf("    below zero: files share extents, or something was deleted since it was measured\n")
 	}
 	if a.ReservedBytes > 0 {
-		out.Printf("  %s %s\n", page.Bytes(a.ReservedBytes), a.reservedFor())
+		out.Printf("  %s %s\n", termtext.Bytes(a.ReservedBytes), a.reservedFor())
 	}
 	if a.Oldest != nil {
 		out.Printf("  figures are at most %s old", now.Sub(*a.Oldest).Round(time.Second))
@@ -378,7 +378,7 @@ func writeAccount(out *page.Writer, a FilesystemStatus, now time.Time) {
 }
 
 // writePods prints the pods with the highest usage.
-func (s Status) writePods(out *page.Writer) {
+func (s Status) writePods(out *termtext.Writer) {
 	if len(s.Pods) == 0 {
 		return
 	}
@@ -389,13 +389,13 @@ func (s Status) writePods(out *page.Writer) {
 	for _, p := range pods[:min(len(pods), shown)] {
 		counts := "nothing"
 		if p.Kubelet != nil {
-			counts = page.Bytes(p.Kubelet.Bytes)
+			counts = termtext.Bytes(p.Kubelet.Bytes)
 		}
 		note := ""
 		if p.Unknown > 0 {
 			note = fmt.Sprintf("  + %d not measured", p.Unknown)
 		}
-		tw.Printf("%s/%s\t%s\t%s%s\n", p.Namespace, p.Name, page.Bytes(p.HeldBytes()), counts, note)
+		tw.Printf("%s/%s\t%s\t%s%s\n", p.Namespace, p.Name, termtext.Bytes(p.HeldBytes()), counts, note)
 	}
 	flush()
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/usage"
@@ -124,7 +124,7 @@ func TestLimitsForPeople(t *testing.T) {
 		{limits.Status{Problem: "it is not running"}, "! Limits of writable layers: it is not running\n"},
 	} {
 		var b bytes.Buffer
-		Status{Limits: &tc.status}.writeDaemon(page.NewWriter(&b), time.Now())
+		Status{Limits: &tc.status}.writeDaemon(termtext.NewWriter(&b), time.Now())
 		if got := strings.Join(regexp.MustCompile(`.*Limits.*\n`).FindAllString(b.String(), -1), ""); got != tc.want || strings.Contains(got, "%!") {
 			t.Errorf("%+v is told as %q, want %q", tc.status, got, tc.want)
 		}

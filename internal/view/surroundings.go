@@ -5,12 +5,12 @@ import (
 	"path"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/docker"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/idledisk"
-	"github.com/cleave-cri/cleave/internal/known"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/node/docker"
+	"github.com/cleave-cri/cleave/internal/node/idledisk"
 )
 
 // Surroundings are what the machine has beside Kubernetes, as far as it matters to the disks that the verdict describes.
@@ -31,9 +31,9 @@ type IdleDisk struct {
 
 func (d IdleDisk) String() string {
 	if d.Mountpoint == "" {
-		return fmt.Sprintf("the disk %s has %s, and is not mounted", page.Name(d.Source), page.Bytes(d.Bytes))
+		return fmt.Sprintf("the disk %s has %s, and is not mounted", termtext.Name(d.Source), termtext.Bytes(d.Bytes))
 	}
-	return fmt.Sprintf("%s on %s has %s free, and no pod uses it", page.Name(d.Source), page.Name(d.Mountpoint), page.Bytes(d.Bytes))
+	return fmt.Sprintf("%s on %s has %s free, and no pod uses it", termtext.Name(d.Source), termtext.Name(d.Mountpoint), termtext.Bytes(d.Bytes))
 }
 
 // forImages is the way to move the images there from a disk.
@@ -47,7 +47,7 @@ func (d IdleDisk) forImages(from Disk) (command, text string) {
 	case d.Installs:
 		return install, "shows the steps that move images and writable layers there"
 	}
-	return "", "drain the node, stop the runtime, move " + page.Name(d.RuntimeRoot) + " with the images to " + page.Name(d.Mountpoint) + ", and bind-mount it back"
+	return "", "drain the node, stop the runtime, move " + termtext.Name(d.RuntimeRoot) + " with the images to " + termtext.Name(d.Mountpoint) + ", and bind-mount it back"
 }
 
 // idleFor is nil if no disk can help.
@@ -76,17 +76,17 @@ func (s Surroundings) addDocker(out *Lines, r Disk) {
 	var lines []string
 	if u := s.Docker; u != nil && u.ImageDevice == r.Device {
 		if u.Unused > 0 {
-			lines = append(lines, page.Count(u.Unused, "unused image")+", the largest: "+page.Name(fitting(u.UnusedNames)))
+			lines = append(lines, termtext.Count(u.Unused, "unused image")+", the largest: "+termtext.Name(fitting(u.UnusedNames)))
 		}
 		if u.CacheBytes > 0 {
 			lines = append(lines, signedBytes(u.CacheBytes)+" of unused build cache")
 		}
 		if u.Problem != "" {
-			lines = append(lines, "what is unused is unknown: "+page.Name(u.Problem))
+			lines = append(lines, "what is unused is unknown: "+termtext.Name(u.Problem))
 		}
 	}
 	for _, l := range s.dockerLogs(r) {
-		lines = append(lines, signedBytes(l.Bytes)+" in the log of container "+page.Name(l.Container))
+		lines = append(lines, signedBytes(l.Bytes)+" in the log of container "+termtext.Name(l.Container))
 	}
 	out.add("DOCKER", lines...)
 }
@@ -103,7 +103,7 @@ func (s Status) dockerSteps() []fix.Step {
 	}
 	return append(steps, fix.Step{
 		Device: u.ImageDevice, Bytes: u.UnusedBytes, Risk: fix.Lossy, Roughly: true, Command: "docker image prune -af",
-		Text: page.Count(u.Unused, "unused image") + "; any that no registry has is lost",
+		Text: termtext.Count(u.Unused, "unused image") + "; any that no registry has is lost",
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 const (
@@ -110,7 +110,7 @@ func (s Status) addEnough(out *Lines, now time.Time) {
 	} else if what := s.headline(); what != "" {
 		verdict = what + ", though no known disk is below its threshold now."
 	} else if held := s.HeldBack(); len(held) > 0 {
-		verdict = "cleave holds back " + page.Count(len(held), "pod") + ", though no known disk is below its threshold now."
+		verdict = "cleave holds back " + termtext.Count(len(held), "pod") + ", though no known disk is below its threshold now."
 	} else if len(s.RefusedPulls()) > 0 {
 		verdict = "An image does not fit, though no known disk is below its threshold now."
 	} else if len(s.FullInMemory) > 0 {

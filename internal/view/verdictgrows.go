@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // causes are the lines of GROWS: one for each owner that has grown, and one for all that were only seen writing.
@@ -45,7 +45,7 @@ func (d Disk) rates(of func(assessment.Cause) bool) string {
 	}
 	text := strings.Join(names, ", ") + " a second"
 	if in := d.SecondsTo(0); in != nil && *in > 0 {
-		text += "; at this rate the disk is full in " + page.Roughly(*in)
+		text += "; at this rate the disk is full in " + termtext.Roughly(*in)
 	}
 	return text
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Next says what happens when a filesystem is short of what it has least of.
@@ -94,10 +94,10 @@ func (s Status) steps(short Disk, f FilesystemStatus) []string {
 				}
 				seen[item.ID] = true
 				count++
-				text := page.Name(p.Name(item.ID))
+				text := termtext.Name(p.Name(item.ID))
 				if item.ExpectedBytes != nil && !short.Inodes {
 					frees += *item.ExpectedBytes
-					text += ", frees " + page.Bytes(clamp.Uint64(*item.ExpectedBytes))
+					text += ", frees " + termtext.Bytes(clamp.Uint64(*item.ExpectedBytes))
 				}
 				if count <= shownSteps {
 					named = append(named, "cleave deletes "+text)
@@ -114,7 +114,7 @@ func (s Status) steps(short Disk, f FilesystemStatus) []string {
 	case count > shownSteps && short.Inodes:
 		named = append(named, fmt.Sprintf("and %d more (`cleave plan`)", count-shownSteps))
 	case count > shownSteps:
-		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(clamp.Uint64(frees))))
+		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, termtext.Bytes(clamp.Uint64(frees))))
 	}
 	return named
 }
@@ -192,9 +192,9 @@ func evictNext(r *ReclaimStatus, d *assessment.Decision, short Disk) string {
 	case d == nil:
 		return "cleave has reported no assessment of this disk"
 	case d.Victim == nil:
-		return "then cleave evicts no pod: " + page.Name(d.NoVictim)
+		return "then cleave evicts no pod: " + termtext.Name(d.NoVictim)
 	}
-	text := "then cleave evicts " + page.Name(d.Victim.Pod.String())
+	text := "then cleave evicts " + termtext.Name(d.Victim.Pod.String())
 	if d.Victim.Due {
 		text += " if the disk still needs room"
 	} else {

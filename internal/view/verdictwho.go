@@ -8,10 +8,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/known"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // addHolders says who uses a filesystem.
@@ -47,7 +47,7 @@ func (s Status) amountAndPlace(short Disk, f FilesystemStatus, h node.Holder) st
 func (s Status) mountedBy(short Disk, h node.Holder) string {
 	p, ok := s.hostPathOf(short, h)
 	prune, _ := s.dataOf(short, h).Prune()
-	switch pod := page.Name(p.Namespace + "/" + p.Pod); {
+	switch pod := termtext.Name(p.Namespace + "/" + p.Pod); {
 	case !ok, h.UID != "":
 	case p.Ended():
 		return ", in a hostPath of " + pod + ", which has ended"
@@ -63,7 +63,7 @@ func (s Status) withoutInsides(h node.Holder) node.Holder {
 		if prune, _ := d.Prune(); prune != "" || s.dockersImages(d.Name) {
 			h.Largest = slices.DeleteFunc(slices.Clone(h.Largest), func(k node.KnownUsage) bool { return k.Bytes <= h.Bytes/2 || !strings.Contains(k.Path, "/volumes/") })
 			if len(h.Largest) == 0 {
-				h.Largest = []node.KnownUsage{{Path: page.Name(d.Root), Bytes: h.Bytes, Inodes: h.Inodes}}
+				h.Largest = []node.KnownUsage{{Path: termtext.Name(d.Root), Bytes: h.Bytes, Inodes: h.Inodes}}
 			}
 		}
 	}
@@ -153,17 +153,17 @@ func place(p node.HeldPart) string {
 		}
 		return "its writable layer"
 	case node.ClassDead:
-		return page.Count(p.Count, "dead container")
+		return termtext.Count(p.Count, "dead container")
 	case node.ClassVolumes:
-		return "volume " + page.Name(p.Name)
+		return "volume " + termtext.Name(p.Name)
 	case node.ClassLogs:
 		return "its logs"
 	case node.ClassImageVolumes:
-		return "its image's volume " + page.Name(p.Name)
+		return "its image's volume " + termtext.Name(p.Name)
 	case node.ClassLocal:
-		return page.Name(cmp.Or(p.Name, "a local volume"))
+		return termtext.Name(cmp.Or(p.Name, "a local volume"))
 	case node.ClassHostPath:
-		return strings.TrimSpace("hostPath " + page.Name(p.Name))
+		return strings.TrimSpace("hostPath " + termtext.Name(p.Name))
 	case node.ClassDatabase:
 		return "its database"
 	case node.ClassState:
@@ -188,7 +188,7 @@ func grown(short Disk, h node.Holder, now time.Time) string {
 	if over < time.Second {
 		return ""
 	}
-	return fmt.Sprintf(", +%s in %s", short.Format(uint64(grew)), page.Roughly(over.Seconds()))
+	return fmt.Sprintf(", +%s in %s", short.Format(uint64(grew)), termtext.Roughly(over.Seconds()))
 }
 
 // largest names the folders and files that take most in a holder.
@@ -201,7 +201,7 @@ func largest(short Disk, h node.Holder) string {
 		}
 		name := shortPath(k.Path, h.Largest[0].Path) + " " + short.figure(size)
 		if k.Note = cmp.Or(k.Note, keepNote(h, k.Path)); k.Note != "" {
-			name += " (" + page.Name(k.Note) + ")"
+			name += " (" + termtext.Name(k.Note) + ")"
 		}
 		names = append(names, name)
 	}
@@ -214,7 +214,7 @@ func largest(short Disk, h node.Holder) string {
 // keepNote warns of a path that a holder has written on the host, if it must not be deleted.
 func keepNote(h node.Holder, path string) string {
 	onHost := len(h.Parts) > 0 && (h.Parts[0].Class == node.ClassHost || h.Parts[0].Class == node.ClassHostPath)
-	if d, _ := known.Lookup(page.Unname(path)); onHost && d.Keep {
+	if d, _ := known.Lookup(termtext.Unname(path)); onHost && d.Keep {
 		return d.Name + ", " + d.Mark()
 	}
 	return ""

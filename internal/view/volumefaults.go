@@ -3,26 +3,26 @@ package view
 import (
 	"fmt"
 
-	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 func memoryName(v node.MemoryVolume) string {
 	if v.Volume == "" {
-		return "/dev/shm of " + page.Name(v.Pod)
+		return "/dev/shm of " + termtext.Name(v.Pod)
 	}
-	return "memory volume " + page.Name(v.Volume) + " of " + page.Name(v.Pod)
+	return "memory volume " + termtext.Name(v.Volume) + " of " + termtext.Name(v.Pod)
 }
 
 // VolumeWarnings words the memory volumes that are full, and the volumes that are not mounted.
 func (s Status) VolumeWarnings() (lines []string) {
 	for _, v := range s.FullInMemory {
-		lines = append(lines, fmt.Sprintf("%s is full: %s free of %s", memoryName(v), page.Bytes(v.AvailableBytes), page.Bytes(v.CapacityBytes)))
+		lines = append(lines, fmt.Sprintf("%s is full: %s free of %s", memoryName(v), termtext.Bytes(v.AvailableBytes), termtext.Bytes(v.CapacityBytes)))
 	}
 	for _, v := range s.Unmounted {
 		lines = append(lines, fmt.Sprintf("%s of %s has %s on the node's disk %s, because nothing is mounted on %s",
-			page.Name(v.Name), page.Name(v.Owner), page.Bytes(v.Bytes), page.Name(s.Filesystem(v.Device).Label()), page.Name(v.Mountpoint)))
+			termtext.Name(v.Name), termtext.Name(v.Owner), termtext.Bytes(v.Bytes), termtext.Name(s.Filesystem(v.Device).Label()), termtext.Name(v.Mountpoint)))
 	}
 	if most := 2 * shown; len(lines) > most {
 		lines = append(lines[:most], fmt.Sprintf("and %d more (`cleave status -o json`)", len(lines)-most))
@@ -41,14 +41,14 @@ func (s Status) volumeSteps() (steps []fix.Step) {
 	for _, v := range s.FullInMemory[:min(len(s.FullInMemory), shown)] {
 		remedy := "mount an emptyDir with `medium: Memory` and a larger sizeLimit at /dev/shm"
 		if v.Volume != "" {
-			remedy = "raise the sizeLimit of its emptyDir " + page.Name(v.Volume) + ", which has `medium: Memory`"
+			remedy = "raise the sizeLimit of its emptyDir " + termtext.Name(v.Volume) + ", which has `medium: Memory`"
 		}
-		steps = append(steps, fix.Step{Risk: fix.Ask, Text: "ask the owner of " + page.Name(v.Pod) + " to " + remedy + "; it counts toward the pod's memory limit"})
+		steps = append(steps, fix.Step{Risk: fix.Ask, Text: "ask the owner of " + termtext.Name(v.Pod) + " to " + remedy + "; it counts toward the pod's memory limit"})
 	}
 	for _, v := range s.Unmounted[:min(len(s.Unmounted), shown)] {
 		steps = append(steps, fix.Step{
 			Device: v.Device, Bytes: int64(v.Bytes), Risk: fix.Ask,
-			Text: "ask the owner of " + page.Name(v.Name) + " to back up its data before the pod is deleted or the volume is mounted: this may be the only copy",
+			Text: "ask the owner of " + termtext.Name(v.Name) + " to back up its data before the pod is deleted or the volume is mounted: this may be the only copy",
 		})
 	}
 	return steps

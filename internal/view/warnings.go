@@ -7,9 +7,9 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/proxy"
 )
 
@@ -35,7 +35,7 @@ func (s Status) RecentFailure(now time.Time) *proxy.NoSpace {
 
 // FailureText words a call that failed for lack of space.
 func FailureText(f proxy.NoSpace, now time.Time) string {
-	return fmt.Sprintf("%s %s: %s (%s since cleave started)", clock(f.At, now), f.Method, page.Name(f.Message), page.Count(int(f.Count), "such call"))
+	return fmt.Sprintf("%s %s: %s (%s since cleave started)", clock(f.At, now), f.Method, termtext.Name(f.Message), termtext.Count(int(f.Count), "such call"))
 }
 
 // RefusedPulls are those of the last minutes that have not fitted; newest last.
@@ -80,12 +80,12 @@ func (s Status) addWarnings(out *Lines, now time.Time) {
 func (f FilesystemStatus) ForecastText(now time.Time) string {
 	c := f.Forecast
 	rate := func(n int64) string { return "+" + Unit(c.Inodes).Format(clamp.Uint64(n)) + " an hour" }
-	text := fmt.Sprintf("%s will be short in %s: %s", f.name(), page.Roughly(c.InSeconds), rate(c.PerHour))
+	text := fmt.Sprintf("%s will be short in %s: %s", f.name(), termtext.Roughly(c.InSeconds), rate(c.PerHour))
 	if period := now.Sub(c.Since); period >= time.Minute {
-		text += " over the last " + page.Roughly(period.Seconds())
+		text += " over the last " + termtext.Roughly(period.Seconds())
 	}
 	if c.Grower != "" {
-		text += fmt.Sprintf("; growing fastest: %s (%s)", page.Name(c.Grower), rate(c.GrowerPerHour))
+		text += fmt.Sprintf("; growing fastest: %s (%s)", termtext.Name(c.Grower), rate(c.GrowerPerHour))
 	}
 	return text
 }
@@ -108,7 +108,7 @@ func (s Status) ImageWarning() string {
 	if !s.Unpullable.Protected {
 		fate = "the kubelet may delete them at any time"
 	}
-	return fmt.Sprintf("unused, and can't be pulled again: %s; %s", page.Name(strings.Join(names, ", ")), fate)
+	return fmt.Sprintf("unused, and can't be pulled again: %s; %s", termtext.Name(strings.Join(names, ", ")), fate)
 }
 
 // Unwatched names the filesystems for which the kubelet evicts no pod, because it does not measure them.
@@ -142,7 +142,7 @@ func (s Status) HeldBack() []assessment.Hold {
 func addHolds(out *Lines, holds []assessment.Hold) {
 	var lines []string
 	for _, h := range holds {
-		lines = append(lines, page.Name(h.String()))
+		lines = append(lines, termtext.Name(h.String()))
 	}
 	out.add("HELD", atMost(lines, "more pod")...)
 }

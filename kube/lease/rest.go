@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
 
-	"github.com/cleave-cri/cleave/internal/bounded"
+	"github.com/cleave-cri/cleave/internal/lib/bounded"
 )
 
 // maxAnswer bounds an answer: the nodes of the largest clusters have less.

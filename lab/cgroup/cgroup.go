@@ -13,7 +13,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"github.com/prometheus/procfs"
 
-	"github.com/cleave-cri/cleave/internal/process"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // Hierarchy is one mounted cgroup tree.

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/cleave-cri/cleave/internal/tcpport"
+	"github.com/cleave-cri/cleave/internal/lib/tcpport"
 	"github.com/cleave-cri/cleave/lab/namespaces"
 	"github.com/cleave-cri/cleave/lab/podapi"
 )

@@ -15,7 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/cleave-cri/cleave/internal/tcpport"
+	"github.com/cleave-cri/cleave/internal/lib/tcpport"
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/namespaces"
 )

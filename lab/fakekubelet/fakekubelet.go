@@ -32,7 +32,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/cleave-cri/cleave/internal/tcpport"
+	"github.com/cleave-cri/cleave/internal/lib/tcpport"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/podapi"
 	"github.com/cleave-cri/cleave/lab/runtime"

@@ -10,7 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
-	"github.com/cleave-cri/cleave/internal/outcome"
+	"github.com/cleave-cri/cleave/internal/view/outcome"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 

@@ -5,19 +5,19 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
-	"github.com/cleave-cri/cleave/internal/outcome"
-	pages "github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/live"
+	"github.com/cleave-cri/cleave/internal/view/outcome"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 )
 
 // charts collects the statuses of a run for its page: a run is too short for cleave's own history.
 type charts struct {
 	samples []history.Sample
 	// disks has each filesystem at its fullest.
-	disks  []pages.Disk
+	disks  []webpage.Disk
 	layout string
 }
 
@@ -27,7 +27,7 @@ func (c *charts) add(s view.Status, now time.Time) {
 		d := live.Disk(s, f, now)
 		d.Fullest = true
 		// Of equally full moments the last has the best figures of owners.
-		if i := slices.IndexFunc(c.disks, func(have pages.Disk) bool { return have.ID == d.ID }); i < 0 {
+		if i := slices.IndexFunc(c.disks, func(have webpage.Disk) bool { return have.ID == d.ID }); i < 0 {
 			c.disks = append(c.disks, d)
 		} else if !c.disks[i].Fuller(d.Sample) {
 			c.disks[i] = d
@@ -41,7 +41,7 @@ func (r *run) writeHTML(file string, rep *report, simulator *Simulator) error {
 	kept, unread := archive.Read(r.node.Cleave.Config().StateDir, r.t0, now)
 	starts := slices.DeleteFunc(kept.Events, func(e explain.Event) bool { return e.What != "started" })
 	events := explain.Timeline{Events: outcome.Marks(rep.facts.result.Events, r.t0, sentence)}.With(starts, r.t0, "").Events
-	p := pages.NewPanel(archive.History{Samples: r.charts.samples, Events: events}, r.t0, now, r.charts.disks)
+	p := webpage.NewPanel(archive.History{Samples: r.charts.samples, Events: events}, r.t0, now, r.charts.disks)
 	p.Title, p.Elapsed, p.Layout, p.Summary = "On a real node", true, r.charts.layout, outcome.Summary(rep.facts.result)
 	for _, u := range slices.Concat(rep.unexpected, rep.against) {
 		p.Problems = append(p.Problems, "not as expected: "+u)
@@ -49,7 +49,7 @@ func (r *run) writeHTML(file string, rep *report, simulator *Simulator) error {
 	if unread != nil {
 		p.Problems = append(p.Problems, "restarts are not known: "+unread.Error())
 	}
-	page := pages.Page{Title: r.Title, Panels: []pages.Panel{p}}
+	page := webpage.Page{Title: r.Title, Panels: []webpage.Panel{p}}
 	if simulator != nil {
 		simulated, err := simulator.Panel(r.Scenario, r.node.Profile)
 		if err != nil {

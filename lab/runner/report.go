@@ -9,8 +9,8 @@ import (
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/outcome"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/view/outcome"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 
@@ -30,7 +30,7 @@ type report struct {
 const mostEvents = 40
 
 func (r *report) write(w io.Writer) {
-	fmt.Fprintf(w, "\n%s\n%s on a real node\n\n", page.Name(r.scenario.Title), r.scenario.Lasts)
+	fmt.Fprintf(w, "\n%s\n%s on a real node\n\n", termtext.Name(r.scenario.Title), r.scenario.Lasts)
 	for i, e := range r.facts.result.Events {
 		if i == mostEvents {
 			fmt.Fprintf(w, "%10s  %d more\n", "…", len(r.facts.result.Events)-i)
@@ -98,7 +98,7 @@ func (r *report) write(w io.Writer) {
 	}
 }
 
-func size(bytes int64) string { return page.Bytes(uint64(max(0, bytes))) }
+func size(bytes int64) string { return termtext.Bytes(uint64(max(0, bytes))) }
 
 // sentence describes an event in a sentence.
 func sentence(e sim.Event) string {

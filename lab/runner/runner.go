@@ -13,8 +13,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/sim"
-	"github.com/cleave-cri/cleave/internal/outcome"
-	pages "github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/view/outcome"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/scenario"
@@ -40,7 +40,7 @@ type Visit func(ctx context.Context, n *scenarionode.Node, step func(format stri
 // Simulator plays scenarios in virtual time. Package simulate has these functions.
 type Simulator struct {
 	World func(*scenario.Scenario) *sim.World
-	Panel func(*scenario.Scenario, sim.Profile) (pages.Panel, error)
+	Panel func(*scenario.Scenario, sim.Profile) (webpage.Panel, error)
 }
 
 // ErrUnexpected says that a scenario did not have the expected outcome; the report has the

@@ -17,8 +17,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
@@ -165,7 +165,7 @@ func (a About) Write(w io.Writer) {
 	fmt.Fprintf(w, "lab %s: layout %s, mode %s%s, made %s\n\n", filepath.Base(a.Dir), a.Layout, a.Mode, kubelet, a.MadeAt.Local().Format(time.DateTime))
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, d := range a.Disks {
-		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s\t%s\n", d.Name, page.Bytes(uint64(max(0, d.SizeBytes))), d.FS, d.Device, strings.Join(d.Roles, ", "), d.Path)
+		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s\t%s\n", d.Name, termtext.Bytes(uint64(max(0, d.SizeBytes))), d.FS, d.Device, strings.Join(d.Roles, ", "), d.Path)
 	}
 	_ = t.Flush() //nolint:errcheck // only output
 	if broken := a.Broken(); len(broken) > 0 {

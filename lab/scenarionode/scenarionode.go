@@ -26,7 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/sim"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/controlplane"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -199,7 +199,7 @@ func (n *Node) fill(ctx context.Context, started *node.Node) error {
 			return err
 		}
 	}
-	n.o.Step("pull %s", page.Count(len(n.Scenario.Images), "image"))
+	n.o.Step("pull %s", termtext.Count(len(n.Scenario.Images), "image"))
 	for i := range n.Scenario.Images {
 		if err := n.image(ctx, &n.Scenario.Images[i]); err != nil {
 			return err

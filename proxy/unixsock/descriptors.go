@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/process"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // CheckDescriptors checks that the running cleave can open files. One that can't accepts no

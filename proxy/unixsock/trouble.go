@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/cleave-cri/cleave/internal/process"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // Frozen says which process serves a connection and why it can't answer now; it is empty unless

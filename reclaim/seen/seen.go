@@ -5,7 +5,7 @@
 // Times are compared with the monotonic clock during the process's life. Times from the file have
 // only the wall clock: a time in the future, because the clock was set back, counts as now.
 //
-// It imports engine/garbage and internal/statefile. Only cleave itself may import it.
+// It imports engine/garbage and internal/lib/statefile. Only cleave itself may import it.
 package seen
 
 import (
@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine/garbage"
-	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
-	"github.com/cleave-cri/cleave/internal/bounded"
+	"github.com/cleave-cri/cleave/internal/lib/bounded"
 )
 
 // attempts is how often a database is copied while it changes.

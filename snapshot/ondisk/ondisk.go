@@ -1,6 +1,6 @@
 // Package ondisk reads containerd's containers and snapshots from its database files. That works while
 // containerd is down or hangs, and takes one read where its API takes a call for each layer. It takes
-// no lock and changes no content. Only internal/node, internal/disks and reclaim may import it.
+// no lock and changes no content. Only internal/node, internal/install/disks and reclaim may import it.
 //
 // The layout of the files is that of containerd's core/metadata/buckets.go and
 // core/snapshots/storage/bolt.go.

@@ -12,7 +12,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/cleave-cri/cleave/internal/bounded"
+	"github.com/cleave-cri/cleave/internal/lib/bounded"
 )
 
 // integration/status compares what is read here with the answers of a real containerd.

@@ -30,7 +30,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/internal/bounded"
+	"github.com/cleave-cri/cleave/internal/lib/bounded"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 

@@ -1,4 +1,4 @@
-// Package gateway forwards to internal/gateway, for programs that import it by this path.
+// Package gateway forwards to internal/api/gateway, for programs that import it by this path.
 package gateway
 
 import (
@@ -7,7 +7,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 )
 
 const (

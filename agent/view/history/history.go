@@ -1,11 +1,11 @@
-// Package history forwards to internal/history, for programs that import it by this path.
+// Package history forwards to internal/assessment/history, for programs that import it by this path.
 package history
 
 import (
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 )
 
 const (

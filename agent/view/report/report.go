@@ -1,4 +1,4 @@
-// Package report forwards to internal/report, for programs that import it by this path.
+// Package report forwards to internal/view/webpage, for programs that import it by this path.
 package report
 
 import (
@@ -6,36 +6,38 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
-	"github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 )
 
 type (
-	Chart  = report.Chart
-	Disk   = report.Disk
-	Event  = report.Event
-	Line   = report.Line
-	Page   = report.Page
-	Panel  = report.Panel
-	Series = report.Series
-	Tile   = report.Tile
+	Chart  = webpage.Chart
+	Disk   = webpage.Disk
+	Event  = webpage.Event
+	Line   = webpage.Line
+	Page   = webpage.Page
+	Panel  = webpage.Panel
+	Series = webpage.Series
+	Tile   = webpage.Tile
 )
 
-// Add calls [report.Add].
-func Add(tiles []Tile, a history.Amount, path ...string) []Tile { return report.Add(tiles, a, path...) }
+// Add calls [webpage.Add].
+func Add(tiles []Tile, a history.Amount, path ...string) []Tile {
+	return webpage.Add(tiles, a, path...)
+}
 
-// NewPanel calls [report.NewPanel].
+// NewPanel calls [webpage.NewPanel].
 func NewPanel(h archive.History, from, until time.Time, disks []Disk) Panel {
-	return report.NewPanel(h, from, until, disks)
+	return webpage.NewPanel(h, from, until, disks)
 }
 
-// OfRecords calls [report.OfRecords].
+// OfRecords calls [webpage.OfRecords].
 func OfRecords(file string, since time.Time, pod string) (Page, explain.Timeline, error) {
-	return report.OfRecords(file, since, pod)
+	return webpage.OfRecords(file, since, pod)
 }
 
-// Threshold calls [report.Threshold].
+// Threshold calls [webpage.Threshold].
 func Threshold(decider string, thresholds []engine.Threshold, on history.Sample) history.Threshold {
-	return report.Threshold(decider, thresholds, on)
+	return webpage.Threshold(decider, thresholds, on)
 }

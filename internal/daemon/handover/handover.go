@@ -27,7 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/config/kubelet"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // environment is the variable that lists the files passed to a successor: names, each with "=" and

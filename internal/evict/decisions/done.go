@@ -7,8 +7,8 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 )
@@ -44,7 +44,7 @@ func RemovedEvent(step record.Step) *report.Event {
 	if images == 0 {
 		return nil
 	}
-	note := fmt.Sprintf("Deleted %s: %s freed (%d bytes", page.Count(images, "image"), page.Bytes(clamp.Uint64(actual)), actual)
+	note := fmt.Sprintf("Deleted %s: %s freed (%d bytes", termtext.Count(images, "image"), termtext.Bytes(clamp.Uint64(actual)), actual)
 	if known {
 		note += fmt.Sprintf("; %d expected", expected)
 	}

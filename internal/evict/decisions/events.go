@@ -9,7 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
@@ -105,7 +105,7 @@ func (e *Events) warning(d assessment.Decision, c assessment.Cause, by engine.Co
 	}
 	note := c.Text + ". The disk is short"
 	if !d.Short {
-		note = fmt.Sprintf("%s. At this rate the disk reaches its eviction threshold in %s", c.Text, page.Roughly(*d.LeftSeconds))
+		note = fmt.Sprintf("%s. At this rate the disk reaches its eviction threshold in %s", c.Text, termtext.Roughly(*d.LeftSeconds))
 	}
 	if c.Protection == "" && e.evicts() && by.KubeletLag == 0 {
 		note += "; cleave evicts this pod just before that, unless a disruption budget forbids it"

@@ -20,8 +20,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 const (
@@ -225,10 +225,10 @@ func ReadFile(path string, since time.Time, pod string) (out Logs, _ error) {
 	return out, errors.Join(err, f.Close())
 }
 
-// WriteText prints logs. Each line is written as [page.Name] writes it, so that no log can change
+// WriteText prints logs. Each line is written as [termtext.Name] writes it, so that no log can change
 // the terminal.
 func (logs Logs) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	if len(logs) == 0 {
 		out.Printf("No log is kept for that.\n")
 	}
@@ -238,7 +238,7 @@ func (logs Logs) WriteText(w io.Writer, _ time.Time) error {
 		}
 		out.Printf("%s, container %s of %s/%s (%s), the last %d bytes of %d:\n", l.At.UTC().Format(time.RFC3339), l.Container, l.Namespace, l.Pod, l.UID, len(l.Text), l.SizeBytes)
 		for line := range strings.Lines(string(l.Text)) {
-			out.Printf("  %s\n", page.Name(strings.TrimSuffix(line, "\n")))
+			out.Printf("  %s\n", termtext.Name(strings.TrimSuffix(line, "\n")))
 		}
 	}
 	return out.Err()

@@ -22,8 +22,8 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/internal/statefile"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 const (

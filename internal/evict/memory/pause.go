@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 	"github.com/cleave-cri/cleave/released"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/diskpressure"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/evict/diskpressure"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/unpullable"
 	"github.com/cleave-cri/cleave/proxy"

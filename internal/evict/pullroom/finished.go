@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // NewImages are those that a pull has created since some time, and that nothing uses yet.

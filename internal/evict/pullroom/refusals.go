@@ -11,7 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -44,21 +44,21 @@ type Refusal struct {
 func (r Refusal) String() string {
 	amount := func(n int64) string {
 		if r.Inodes {
-			return page.Count(int(n), "inode")
+			return termtext.Count(int(n), "inode")
 		}
-		return page.Bytes(uint64(max(n, 0)))
+		return termtext.Bytes(uint64(max(n, 0)))
 	}
-	what, fate := page.Name(r.Image), "refused"
+	what, fate := termtext.Name(r.Image), "refused"
 	if r.Pod != "" {
-		what += " for " + page.Name(r.Pod)
+		what += " for " + termtext.Name(r.Pod)
 	}
 	if r.Cancelled {
 		fate = "cancelled"
 	}
 	if r.Need <= r.Room {
-		return fmt.Sprintf("pull of %s %s: other pulls leave it room for only %s on %s", what, fate, amount(r.Room), page.Name(r.Mountpoint))
+		return fmt.Sprintf("pull of %s %s: other pulls leave it room for only %s on %s", what, fate, amount(r.Room), termtext.Name(r.Mountpoint))
 	}
-	return fmt.Sprintf("pull of %s %s: it needs at least %s and has room for %s on %s", what, fate, amount(r.Need), amount(r.Room), page.Name(r.Mountpoint))
+	return fmt.Sprintf("pull of %s %s: it needs at least %s and has room for %s on %s", what, fate, amount(r.Need), amount(r.Room), termtext.Name(r.Mountpoint))
 }
 
 // attempt is what a cancelled pull has shown of its image.

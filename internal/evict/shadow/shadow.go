@@ -24,9 +24,9 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/statefile"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 const (
@@ -327,7 +327,7 @@ func (e Event) shown() explain.Event {
 		text = "image " + e.ID + " was deleted by the kubelet or by hand"
 	}
 	if e.Bytes != nil {
-		text += fmt.Sprintf(" (%s)", page.Bytes(uint64(max(0, *e.Bytes))))
+		text += fmt.Sprintf(" (%s)", termtext.Bytes(uint64(max(0, *e.Bytes))))
 	}
 	if signal, _, ok := strings.Cut(e.Threshold, " "); ok { // its value is raised for an early eviction
 		text += " for " + signal
@@ -344,13 +344,13 @@ func (t Timeline) WriteText(w io.Writer, now time.Time) error {
 	if err := t.Timeline.WriteText(w, now); err != nil || t.Week == nil {
 		return err
 	}
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	out.Printf("\nSince %s        pods evicted   images deleted\n", t.Week.Since.UTC().Format(time.DateOnly))
 	for _, row := range []struct {
 		name string
 		sum  Sum
 	}{{"what happened", t.Week.Kubelet}, {"cleave, in dry run", t.Week.Cleave}} {
-		out.Printf("%-22s  %12d   %d (%s)\n", row.name, row.sum.Pods, row.sum.Images, page.Bytes(uint64(max(0, row.sum.ImageBytes))))
+		out.Printf("%-22s  %12d   %d (%s)\n", row.name, row.sum.Pods, row.sum.Images, termtext.Bytes(uint64(max(0, row.sum.ImageBytes))))
 	}
 	return out.Err()
 }

@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/node/store"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -71,12 +71,12 @@ func orphanOf(from inventory.Orphan) Orphan {
 
 // WriteText writes the list for people.
 func (l List) WriteText(w io.Writer, now time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	var known int64
 	for _, o := range l.Orphans {
 		bytes, age := "size unknown", ""
 		if o.Bytes != nil {
-			bytes = page.Bytes(uint64(max(0, *o.Bytes)))
+			bytes = termtext.Bytes(uint64(max(0, *o.Bytes)))
 			known += max(0, *o.Bytes)
 		}
 		if o.Kind == inventory.OrphanMount {
@@ -93,11 +93,11 @@ func (l List) WriteText(w io.Writer, now time.Time) error {
 	case len(l.Orphans) == 0:
 		out.Printf("No leftovers of containerd.")
 		if l.OtherBytes >= 1<<20 {
-			out.Printf(" %s belongs to no pod or image: see `cleave status`.", page.Bytes(l.OtherBytes))
+			out.Printf(" %s belongs to no pod or image: see `cleave status`.", termtext.Bytes(l.OtherBytes))
 		}
 		out.Printf("\n")
 	default:
-		out.Printf("\n%d orphans, at least %s. Nothing was removed. `cleave prune` deletes those that are safe to delete.\n", len(l.Orphans), page.Bytes(uint64(known)))
+		out.Printf("\n%d orphans, at least %s. Nothing was removed. `cleave prune` deletes those that are safe to delete.\n", len(l.Orphans), termtext.Bytes(uint64(known)))
 	}
 	if len(l.Volumes) > 0 {
 		out.Printf("\nVolumes of pods that have ended or not started yet. The kubelet keeps them, and cleave never deletes them:\n")
@@ -105,7 +105,7 @@ func (l List) WriteText(w io.Writer, now time.Time) error {
 	for _, v := range l.Volumes {
 		bytes := "not measured"
 		if v.Bytes != nil {
-			bytes = page.Bytes(uint64(max(0, *v.Bytes)))
+			bytes = termtext.Bytes(uint64(max(0, *v.Bytes)))
 		}
 		out.Printf("  %s: %s, %s\n", cmp.Or(v.Pod, "pod "+v.PodUID), v.Path, bytes)
 	}

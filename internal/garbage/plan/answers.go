@@ -5,7 +5,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Plan is what would be reclaimed, for each signal.
@@ -37,7 +37,7 @@ type Skipped struct {
 }
 
 // Text is the pattern with the reason, safe to print.
-func (s Skipped) Text() string { return page.Name(s.Pattern + " is skipped: " + s.Reason) }
+func (s Skipped) Text() string { return termtext.Name(s.Pattern + " is skipped: " + s.Reason) }
 
 // Name is the name of an item, or its ID.
 func (p Planned) Name(id string) string { return cmp.Or(p.Names[id], id) }

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -107,7 +107,7 @@ func (d Disk) Folder() string { return d.path }
 func NewPlan(s reclaim.Survey, places []fsstats.Place, r Request, now time.Time) *Plan {
 	p := &Plan{DryRun: true, request: r}
 	for _, err := range s.Problems {
-		p.Problems = append(p.Problems, page.WithoutRPC(err.Error()))
+		p.Problems = append(p.Problems, termtext.WithoutRPC(err.Error()))
 	}
 	for _, place := range places {
 		if !place.Missing && !slices.ContainsFunc(p.Disks, func(d Disk) bool { return d.Device == place.Filesystem.Device }) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Event sums up what was deleted.
@@ -39,7 +39,7 @@ func (p *Plan) Log(socket string) {
 	write("deleted " + p.Event(time.Now()).Text)
 	for _, item := range p.Items {
 		if item.Deleted {
-			write(fmt.Sprintf("deleted %s (%s)", page.Name(item.Name), item.Kind))
+			write(fmt.Sprintf("deleted %s (%s)", termtext.Name(item.Name), item.Kind))
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
@@ -46,7 +46,7 @@ func (pr Pruner) ForDisk(p *Plan, disk string) (*Plan, error) {
 	// The node of a device is on another filesystem than the one that the device has.
 	at := slices.IndexFunc(p.Disks, func(d Disk) bool { return d.Source == disk || err == nil && absent == nil && d.Device == on.Device })
 	if at < 0 {
-		return nil, fmt.Errorf("--disk %s is none of the disks of the kubelet and of containerd: `cleave status --all` lists them", page.Name(disk))
+		return nil, fmt.Errorf("--disk %s is none of the disks of the kubelet and of containerd: `cleave status --all` lists them", termtext.Name(disk))
 	}
 	return p.For(p.Disks[at].Device.String()), nil
 }
@@ -114,9 +114,9 @@ func (i *Item) ended(err error) {
 	case err == nil:
 		i.Deleted = true
 	case errors.As(err, &kept):
-		i.Kept = page.WithoutRPC(err.Error())
+		i.Kept = termtext.WithoutRPC(err.Error())
 	default:
-		i.Error = page.WithoutRPC(err.Error())
+		i.Error = termtext.WithoutRPC(err.Error())
 	}
 }
 

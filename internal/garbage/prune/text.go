@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // shownNames is how many items of a kind are named unless all are asked for.
@@ -50,17 +50,17 @@ func (list Items) String() string {
 	return strings.Join(parts, ", ")
 }
 
-func size(bytes int64) string { return page.Bytes(uint64(max(bytes, 0))) }
+func size(bytes int64) string { return termtext.Bytes(uint64(max(bytes, 0))) }
 
 // writeNames prints a line for the largest items, or for all.
-func (list Items) writeNames(out *page.Writer, all bool) {
+func (list Items) writeNames(out *termtext.Writer, all bool) {
 	named := list.byName()
 	for i, one := range named {
 		if !all && i == shownNames && len(named) > i+1 {
 			out.Printf("%12s and %d more (--verbose lists all)\n", "", len(named)-i)
 			return
 		}
-		out.Printf("%12s %s\n", "", page.Name(one[0].Name))
+		out.Printf("%12s %s\n", "", termtext.Name(one[0].Name))
 	}
 }
 
@@ -77,7 +77,7 @@ func (list Items) doubts() (out []string) {
 	return out
 }
 
-func (list Items) writeDoubts(out *page.Writer) {
+func (list Items) writeDoubts(out *termtext.Writer) {
 	for _, doubt := range list.doubts() {
 		out.Printf("%12s (%s)\n", "", doubt)
 	}
@@ -85,14 +85,14 @@ func (list Items) writeDoubts(out *page.Writer) {
 
 // WritePlan prints what would be deleted, and what else could be. verbose names every item.
 func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	switch {
 	case len(p.Items) > 0:
 		out.Printf("To delete:\n")
 	case p.request.Free.text != "" && !slices.ContainsFunc(p.Disks, func(d Disk) bool { return d.BelowTarget }):
 		out.Printf("Nothing to delete: every disk has %s free.\n", p.request.Free.text)
 	case p.tooYoung > 0:
-		out.Printf("Nothing is old enough: --older-than keeps %s.\n", page.Count(p.tooYoung, "item"))
+		out.Printf("Nothing is old enough: --older-than keeps %s.\n", termtext.Count(p.tooYoung, "item"))
 	case len(p.Offers) > 0:
 		out.Printf("Nothing can be deleted without a loss.\n")
 	case len(p.Problems) > 0:
@@ -117,7 +117,7 @@ func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
 	}
 	for _, d := range p.Disks {
 		if d.Expected != (Amount{}) || d.BelowTarget {
-			out.Printf("%s has %s free of %s, and gains %s%s.\n", d.name(), page.Bytes(d.AvailableBytes), page.Bytes(d.CapacityBytes), d.amount(d.Expected), p.missed(d))
+			out.Printf("%s has %s free of %s, and gains %s%s.\n", d.name(), termtext.Bytes(d.AvailableBytes), termtext.Bytes(d.CapacityBytes), d.amount(d.Expected), p.missed(d))
 		}
 	}
 	for _, problem := range p.Problems {
@@ -128,7 +128,7 @@ func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
 
 // WriteOutcome prints what was deleted, and what the disks have gained.
 func (p *Plan) WriteOutcome(w io.Writer, verbose bool) error {
-	out, deleted := page.NewWriter(w), p.Items.Where(func(i Item) bool { return i.Deleted })
+	out, deleted := termtext.NewWriter(w), p.Items.Where(func(i Item) bool { return i.Deleted })
 	out.Printf("\nDeleted %s.\n", cmp.Or(deleted.String(), "nothing"))
 	left := slices.Concat(p.Items.Where(func(i Item) bool { return i.Error != "" }), p.Items.Where(func(i Item) bool { return i.Kept != "" }))
 	for i, item := range left {
@@ -136,13 +136,13 @@ func (p *Plan) WriteOutcome(w io.Writer, verbose bool) error {
 			out.Printf("%d more were not deleted (--verbose lists all).\n", len(left)-i)
 			break
 		}
-		out.Printf("Not deleted: %s: %s\n", page.Name(item.Name), cmp.Or(item.Error, item.Kept))
+		out.Printf("Not deleted: %s: %s\n", termtext.Name(item.Name), cmp.Or(item.Error, item.Kept))
 	}
 	for _, d := range p.Disks {
 		if d.Gained == nil || d.Expected == (Amount{}) {
 			continue
 		}
-		out.Printf("%s has gained %s, and has %s free of %s%s.\n", d.name(), d.amount(*d.Gained), page.Bytes(*d.AvailableAfter), page.Bytes(d.CapacityBytes), p.missed(d))
+		out.Printf("%s has gained %s, and has %s free of %s%s.\n", d.name(), d.amount(*d.Gained), termtext.Bytes(*d.AvailableAfter), termtext.Bytes(d.CapacityBytes), p.missed(d))
 		if reserved := d.Gained.Bytes - int64(*d.AvailableAfter); d.AvailableBytes == 0 && reserved > max(d.Gained.Bytes/50, 1<<20) {
 			out.Printf("%s of that has refilled the filesystem's reserve.\n", size(reserved))
 		}
@@ -160,12 +160,12 @@ func (p *Plan) missed(d Disk) string {
 	return ""
 }
 
-func (d Disk) name() string { return page.Name(d.Source) + " on " + page.Name(d.Mountpoint) }
+func (d Disk) name() string { return termtext.Name(d.Source) + " on " + termtext.Name(d.Mountpoint) }
 
 // amount has the inodes only for a disk that has less of them left than of its space.
 func (d Disk) amount(a Amount) string {
 	if d.InodesFree != nil && float64(*d.InodesFree)/float64(*d.InodesTotal) < float64(d.AvailableBytes)/float64(d.CapacityBytes) {
-		return size(a.Bytes) + " and " + page.Count(max(a.Inodes, 0), "inode")
+		return size(a.Bytes) + " and " + termtext.Count(max(a.Inodes, 0), "inode")
 	}
 	return size(a.Bytes)
 }

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/admission"
-	"github.com/cleave-cri/cleave/internal/runtimes"
+	"github.com/cleave-cri/cleave/internal/evict/admission"
+	"github.com/cleave-cri/cleave/internal/node/runtimes"
 )
 
 // Down adds the next step to the reason for which the containerd at a socket does not answer.

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/mirrors"
+	"github.com/cleave-cri/cleave/internal/node/mirrors"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"

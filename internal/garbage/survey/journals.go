@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 )
 

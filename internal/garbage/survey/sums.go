@@ -3,7 +3,7 @@ package survey
 import (
 	"slices"
 
-	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/reclaim"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // TestSlowSurvey: it holds up no answer, runs once for all who ask, and is dropped when the disk has gained room.

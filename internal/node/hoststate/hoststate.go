@@ -18,8 +18,8 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/writes"
-	"github.com/cleave-cri/cleave/internal/statefile"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 const (
@@ -50,7 +50,7 @@ func BoundOf(speeds []Speed, s *kubelet.Settings) *Bound {
 	})
 	size, speed, interval := float64(limit.Value()), float64(top.BytesPerSecond), s.ContainerLogMonitorInterval.Value
 	b := &Bound{Container: top.Container, BytesPerSecond: top.BytesPerSecond, Setting: "containerLogMaxSize"}
-	b.Text = fmt.Sprintf("%s writes up to %s/s: ", top.Container, page.Bytes(uint64(speed)))
+	b.Text = fmt.Sprintf("%s writes up to %s/s: ", top.Container, termtext.Bytes(uint64(speed)))
 	if size < 0 {
 		b.Text += "its log grows without limit, because containerLogMaxSize is negative (LOG-3)"
 		b.Remedy = "set the kubelet's containerLogMaxSize to a size such as 10Mi"
@@ -74,12 +74,12 @@ func BoundOf(speeds []Speed, s *kubelet.Settings) *Bound {
 		b.Setting, b.Remedy = "containerLogMaxWorkers", fmt.Sprintf("raise the kubelet's containerLogMaxWorkers, now %d", s.ContainerLogMaxWorkers.Value)
 	case interval > shortestInterval:
 		b.Setting = "containerLogMonitorInterval"
-		b.Remedy = fmt.Sprintf("set the kubelet's containerLogMonitorInterval to %s for files of %s", shortestInterval, page.Bytes(uint64(file(shortestInterval))))
+		b.Remedy = fmt.Sprintf("set the kubelet's containerLogMonitorInterval to %s for files of %s", shortestInterval, termtext.Bytes(uint64(file(shortestInterval))))
 	default:
 		b.Setting, b.Remedy = "containerLogMonitorInterval", "the kubelet can't look more often: log less, or lower containerLogMaxFiles"
 	}
 	b.Text += fmt.Sprintf("one log file can reach %s (limit %s, checked every %s), bounded by %s; its %d files (containerLogMaxFiles) %s before compression",
-		page.Bytes(b.FileBytes), page.Bytes(uint64(size)), interval, b.Setting, s.ContainerLogMaxFiles.Value, page.Bytes(b.AllBytes))
+		termtext.Bytes(b.FileBytes), termtext.Bytes(uint64(size)), interval, b.Setting, s.ContainerLogMaxFiles.Value, termtext.Bytes(b.AllBytes))
 	return b
 }
 
@@ -93,7 +93,7 @@ func (b *Bound) Result() doctor.Result {
 }
 
 // Write prints the bound, if there is one, for `cleave status`.
-func (b *Bound) Write(out *page.Writer) {
+func (b *Bound) Write(out *termtext.Writer) {
 	switch {
 	case b == nil:
 	case b.Remedy == "":

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/sizing"
+	"github.com/cleave-cri/cleave/internal/assessment/sizing"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 	"github.com/cleave-cri/cleave/kube"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/cleave-cri/cleave/internal/sizing"
+	"github.com/cleave-cri/cleave/internal/assessment/sizing"
 	"github.com/cleave-cri/cleave/released"
 )
 

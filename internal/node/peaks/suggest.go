@@ -1,6 +1,6 @@
 package peaks
 
-import "github.com/cleave-cri/cleave/internal/sizing"
+import "github.com/cleave-cri/cleave/internal/assessment/sizing"
 
 // Verdict says in a word how to change a workload's request.
 type Verdict string

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats/orphan"
 	"github.com/cleave-cri/cleave/fsstats/writes"
-	"github.com/cleave-cri/cleave/internal/process"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // straysAge is how long a search for stray cgroups is reused: all containers are asked for in a row.

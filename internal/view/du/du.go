@@ -15,8 +15,8 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/walk"
-	"github.com/cleave-cri/cleave/internal/known"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Defaults and upper limits of a request.
@@ -93,7 +93,7 @@ type Place struct {
 	OnHost string
 }
 
-// Report is the result of a search. File names are as [page.Name] writes them.
+// Report is the result of a search. File names are as [termtext.Name] writes them.
 type Report struct {
 	Namespace string `json:"namespace,omitempty"`
 	Pod       string `json:"pod,omitempty"`
@@ -148,7 +148,7 @@ type Held struct {
 // Within says whether a path of a report is in a folder, or matches a pattern.
 func Within(path, outer string) bool {
 	folder, name := filepath.Split(path)
-	return fsstats.Within(path, outer) || strings.Contains(outer, "*") && folder+page.Name(walk.Pattern(page.Unname(name))) == outer
+	return fsstats.Within(path, outer) || strings.Contains(outer, "*") && folder+termtext.Name(walk.Pattern(termtext.Unname(name))) == outer
 }
 
 // OpenFile is a deleted file that is still open.
@@ -165,7 +165,7 @@ type OpenFile struct {
 // problem records why something was not examined.
 func (r *Report) problem(err error) {
 	r.Partial = true
-	if text := page.Name(err.Error()); len(r.Problems) < maxProblems {
+	if text := termtext.Name(err.Error()); len(r.Problems) < maxProblems {
 		r.Problems = append(r.Problems, text)
 	}
 }
@@ -285,7 +285,7 @@ func (s *Searcher) search(ctx context.Context, r Request, places []Place, open O
 		st.errs = []error{overBudget(err)}
 	}
 	for i := range st.open {
-		st.open[i].Name = page.Name(st.open[i].Name)
+		st.open[i].Name = termtext.Name(st.open[i].Name)
 	}
 	tell(st)
 }
@@ -319,7 +319,7 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 	got, err := s.find(ctx, p.Path, opt, order, r.Most)
 	// Any process that may create folders there chooses their names, as in pods that mount the log
 	// folder.
-	f := &Found{What: page.Name(p.What), Container: page.Name(p.Container), Path: page.Name(p.Path), Bytes: got.Bytes, Inodes: got.Inodes, Partial: got.Partial}
+	f := &Found{What: termtext.Name(p.What), Container: termtext.Name(p.Container), Path: termtext.Name(p.Path), Bytes: got.Bytes, Inodes: got.Inodes, Partial: got.Partial}
 	if errors.Is(err, fs.ErrNotExist) {
 		f.Gone, f.Partial = true, false
 		return step{found: f}
@@ -344,7 +344,7 @@ func (s *Searcher) find(ctx context.Context, path string, opt walk.Options, orde
 
 func held(list []walk.Holding) (out []Held) {
 	for _, h := range list {
-		out = append(out, Held{Path: page.Name(h.Path), Bytes: h.Bytes, Inodes: h.Inodes})
+		out = append(out, Held{Path: termtext.Name(h.Path), Bytes: h.Bytes, Inodes: h.Inodes})
 	}
 	return out
 }

@@ -11,15 +11,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/known"
-	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // IsPath tells a folder from a pod, whose name can't begin like one.
 func IsPath(arg string) bool { return strings.HasPrefix(arg, "/") || strings.HasPrefix(arg, ".") }
 
-// Tree is the result for a folder of the host. Its paths are absolute, and as [page.Name] writes them.
+// Tree is the result for a folder of the host. Its paths are absolute, and as [termtext.Name] writes them.
 type Tree struct {
 	Entry
 	// Partial and Problems are as in a [Report].
@@ -50,25 +50,25 @@ func (s *Searcher) SearchPath(ctx context.Context, r Request, folder string, own
 	}
 	root, err := resolve(folder)
 	if err != nil {
-		return Tree{}, fmt.Errorf("search %s: %w", page.Name(folder), err)
+		return Tree{}, fmt.Errorf("search %s: %w", termtext.Name(folder), err)
 	}
 	report, err := s.Search(ctx, r, Report{}, []Place{{Path: root, OnHost: root}}, nil)
 	if err != nil {
 		return Tree{}, err
 	}
 	if len(report.Places) == 0 || report.Places[0].Inodes == 0 {
-		return Tree{}, fmt.Errorf("search %s: %s", page.Name(folder), cmp.Or(strings.Join(report.Problems, "; "), "it is gone"))
+		return Tree{}, fmt.Errorf("search %s: %s", termtext.Name(folder), cmp.Or(strings.Join(report.Problems, "; "), "it is gone"))
 	}
 	f, paths := report.Places[0], []string{root}
 	f.Known = f.Known[:min(len(f.Known), r.Most)]
 	for _, h := range slices.Concat(f.Folders, f.Files, f.Patterns, f.Known) {
-		paths = append(paths, filepath.Join(root, page.Unname(h.Path)))
+		paths = append(paths, filepath.Join(root, termtext.Unname(h.Path)))
 	}
 	ownerOf := owners(paths)
 	entries := func(list ...Held) (out []Entry) {
 		for _, h := range list {
-			path := filepath.Join(root, page.Unname(h.Path))
-			e := Entry{Held: Held{page.Name(path), h.Bytes, h.Inodes}, Owner: page.Name(ownerOf[path])}
+			path := filepath.Join(root, termtext.Unname(h.Path))
+			e := Entry{Held: Held{termtext.Name(path), h.Bytes, h.Inodes}, Owner: termtext.Name(ownerOf[path])}
 			if d, ok := known.Lookup(e.Path); ok {
 				e.Data = &d
 			} else if store, ok := known.At(e.Path, path); ok {
@@ -102,10 +102,10 @@ func resolve(folder string) (string, error) {
 
 // WriteText prints it for people.
 func (t Tree) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
-	out.Printf("%s takes %s and %s%s\n", t.Path, least(bytesOf(t.Bytes), t.Partial), least(page.Count(t.Inodes, "inode"), t.Partial), t.note())
+	out := termtext.NewWriter(w)
+	out.Printf("%s takes %s and %s%s\n", t.Path, least(bytesOf(t.Bytes), t.Partial), least(termtext.Count(t.Inodes, "inode"), t.Partial), t.note())
 	if t.Mounts > 0 {
-		out.Printf("That is without %s in it.\n", page.Count(t.Mounts, "mount"))
+		out.Printf("That is without %s in it.\n", termtext.Count(t.Mounts, "mount"))
 	}
 	writeProblems(out, t.Partial, t.Problems)
 	var advice []string

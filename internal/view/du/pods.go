@@ -14,9 +14,9 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -95,9 +95,9 @@ func (r *Report) addHostPaths(s *node.State, whole bool) (search []Place) {
 			continue
 		}
 		written[e.Name] = true
-		found := Found{What: page.Name(strings.TrimSpace("written to hostPath " + e.Name)), Path: page.Name(e.Folder), Bytes: e.Part.Figure.Bytes, Inodes: e.Part.Figure.Inodes}
+		found := Found{What: termtext.Name(strings.TrimSpace("written to hostPath " + e.Name)), Path: termtext.Name(e.Folder), Bytes: e.Part.Figure.Bytes, Inodes: e.Part.Figure.Inodes}
 		for _, k := range e.Largest {
-			held := Held{Path: page.Name(strings.TrimPrefix(k.Path, e.Folder)), Bytes: int64(k.Bytes), Inodes: int64(k.Inodes)}
+			held := Held{Path: termtext.Name(strings.TrimPrefix(k.Path, e.Folder)), Bytes: int64(k.Bytes), Inodes: int64(k.Inodes)}
 			if k.Inodes == 1 {
 				found.Files = append(found.Files, held)
 			} else {
@@ -110,10 +110,10 @@ func (r *Report) addHostPaths(s *node.State, whole bool) (search []Place) {
 		if p.Pod.UID != r.UID {
 			continue
 		}
-		note := fmt.Sprintf("Of hostPath %s only what the pod was seen to write is listed.", page.Name(p.Path))
+		note := fmt.Sprintf("Of hostPath %s only what the pod was seen to write is listed.", termtext.Name(p.Path))
 		alone := whole && !written[p.Path] && s.Host.Alone(p)
 		if alone {
-			note = fmt.Sprintf("No other pod mounts hostPath %s, but the host may have written to it, too.", page.Name(p.Path))
+			note = fmt.Sprintf("No other pod mounts hostPath %s, but the host may have written to it, too.", termtext.Name(p.Path))
 		}
 		if slices.Contains(r.Notes, note) {
 			continue

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // stopWithin is how long a running cleave may take to end a search, and to answer with what it has.

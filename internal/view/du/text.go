@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // WriteText prints a report for people.
 func (r Report) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	name := r.UID
 	if r.Pod != "" {
 		name = r.Namespace + "/" + r.Pod + " (" + r.UID + ")"
@@ -44,7 +44,7 @@ func (r Report) WriteText(w io.Writer, _ time.Time) error {
 
 const patternsTitle = "FILES OF ONE PATTERN"
 
-func writeProblems(out *page.Writer, partial bool, problems []string) {
+func writeProblems(out *termtext.Writer, partial bool, problems []string) {
 	if partial {
 		out.Printf("! Not all of it was looked at: figures are lower bounds, and something larger may be missing.\n")
 	}
@@ -62,7 +62,7 @@ type table struct {
 }
 
 // write prints the first rows, and nothing if there are none.
-func (t table) write(out *page.Writer, most int) {
+func (t table) write(out *termtext.Writer, most int) {
 	if len(t.rows) == 0 {
 		return
 	}
@@ -93,7 +93,7 @@ func (r Report) weight(bytes, inodes int64) int64 {
 	return bytes
 }
 
-func (r Report) writePlaces(out *page.Writer) {
+func (r Report) writePlaces(out *termtext.Writer) {
 	if len(r.Places) == 0 {
 		out.Printf("It has nothing on disk that cleave knows.\n")
 		return
@@ -153,4 +153,4 @@ func least(text string, partial bool) string {
 	return text
 }
 
-func bytesOf(n int64) string { return page.Bytes(uint64(max(n, 0))) }
+func bytesOf(n int64) string { return termtext.Bytes(uint64(max(n, 0))) }

@@ -22,11 +22,11 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/evict/flight"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
-	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 )
 
@@ -101,7 +101,7 @@ func asJSON(get func(context.Context) (any, error)) func(context.Context) ([]byt
 			return nil, err
 		}
 		var b bytes.Buffer
-		err = page.JSON(&b, value)
+		err = termtext.JSON(&b, value)
 		return b.Bytes(), err
 	}
 }

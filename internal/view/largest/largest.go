@@ -13,12 +13,12 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/walk"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
-	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 const (
@@ -208,7 +208,7 @@ func pathsOf(r du.Report, rename func(place du.Found, below string) string) (all
 			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: clamp.Uint64(h.Bytes), Inodes: clamp.Uint64(h.Inodes)})
 		}
 		for _, h := range p.Patterns {
-			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: clamp.Uint64(h.Bytes), Inodes: clamp.Uint64(h.Inodes), Note: page.Count(h.Inodes, "file")})
+			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: clamp.Uint64(h.Bytes), Inodes: clamp.Uint64(h.Inodes), Note: termtext.Count(h.Inodes, "file")})
 		}
 	}
 	return all
@@ -223,7 +223,7 @@ func Written(h node.Holder, inodes bool) []node.KnownUsage {
 func printable(written []node.KnownUsage) []node.KnownUsage {
 	out := slices.Clone(written)
 	for i := range out {
-		out[i].Path = page.Name(out[i].Path)
+		out[i].Path = termtext.Name(out[i].Path)
 	}
 	return out
 }

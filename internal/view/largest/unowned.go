@@ -8,11 +8,11 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/known"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/known"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 )
@@ -133,7 +133,7 @@ func withoutWritten(all []node.KnownUsage, writers node.Ledger) []node.KnownUsag
 	for _, e := range writers {
 		largest := printable(e.Largest)
 		for i, k := range all {
-			if fsstats.Within(page.Name(e.Folder), k.Path) {
+			if fsstats.Within(termtext.Name(e.Folder), k.Path) {
 				subtract(&all[i], node.KnownUsage{Bytes: clamp.Uint64(e.Part.Figure.Bytes), Inodes: clamp.Uint64(e.Part.Figure.Inodes)})
 				continue
 			}
@@ -160,9 +160,9 @@ func knownParts(by view.Disk, hostRoot string, roots, all []node.KnownUsage, par
 	slices.SortStableFunc(roots, func(a, b node.KnownUsage) int { return cmp.Compare(len(b.Path), len(a.Path)) }) // k3s's folder has claims in it
 	for i := range roots {
 		root := roots[i]
-		data, ok := known.Lookup(page.Unname(root.Path))
+		data, ok := known.Lookup(termtext.Unname(root.Path))
 		if !ok {
-			data, ok = known.At(page.Unname(root.Path), hostRoot+page.Unname(root.Path))
+			data, ok = known.At(termtext.Unname(root.Path), hostRoot+termtext.Unname(root.Path))
 		}
 		if !ok {
 			continue

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/history/archive"
-	"github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 )
 
 // access says which requests are answered. Both fields are empty on a unix socket.
@@ -42,7 +42,7 @@ func (a access) refusal(r *http.Request) string {
 
 func (n *Node) handler(a access) http.Handler {
 	mux := http.NewServeMux()
-	page := func(contentType string, encode func(report.Page) ([]byte, error)) http.HandlerFunc {
+	page := func(contentType string, encode func(webpage.Page) ([]byte, error)) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			period, err := periodOf(r)
 			if err != nil {
@@ -54,8 +54,8 @@ func (n *Node) handler(a access) http.Handler {
 			send(w, contentType, encode, p, err)
 		}
 	}
-	mux.Handle("GET /{$}", page("text/html; charset=utf-8", report.Page.HTML))
-	mux.Handle("GET /data", page("application/json", func(p report.Page) ([]byte, error) { return json.Marshal(p) }))
+	mux.Handle("GET /{$}", page("text/html; charset=utf-8", webpage.Page.HTML))
+	mux.Handle("GET /data", page("application/json", func(p webpage.Page) ([]byte, error) { return json.Marshal(p) }))
 	mux.HandleFunc("GET /folders", func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		t, err := n.folders(r.Context(), view.FoldersRequest{Device: q.Get("device"), Holder: q.Get("holder"), Part: q.Get("part"), ByInodes: q.Get("unit") == "inodes"})

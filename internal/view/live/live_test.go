@@ -22,12 +22,12 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 
@@ -135,8 +135,8 @@ func TestFoldersNest(t *testing.T) {
 		Folders: []du.Held{{Path: "/app/a/b", Bytes: 30}, {Path: "/app", Bytes: 70}},
 		Files:   []du.Held{{Path: "/app/a/b/c", Bytes: 20}, {Path: "/apple", Bytes: 10}},
 	}}})
-	want := report.Tile{Bytes: 101, Tiles: []report.Tile{
-		{Name: "app", Bytes: 70, Tiles: []report.Tile{{Name: "a/b", Bytes: 30, Tiles: []report.Tile{{Name: "c", Bytes: 20}}}}},
+	want := webpage.Tile{Bytes: 101, Tiles: []webpage.Tile{
+		{Name: "app", Bytes: 70, Tiles: []webpage.Tile{{Name: "a/b", Bytes: 30, Tiles: []webpage.Tile{{Name: "c", Bytes: 20}}}}},
 		{Name: "apple", Bytes: 10},
 	}}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -158,7 +158,7 @@ func TestChart(t *testing.T) {
 			h.Samples = append(h.Samples, s)
 		}
 	}
-	c := report.NewPanel(h, from, from.Add(2000*archive.Step), nil).Disks[0].Chart
+	c := webpage.NewPanel(h, from, from.Add(2000*archive.Step), nil).Disks[0].Chart
 	if len(c.Times) > 150 || !strings.Contains(fmt.Sprint(c.Used.Bytes), "9") || len(c.Gaps) != 1 || c.Times[c.Gaps[0]] != 15_000_000 {
 		t.Errorf("%+v", c)
 	}
@@ -195,7 +195,7 @@ func TestPageSize(t *testing.T) {
 	for range 100 {
 		h.Events = append(h.Events, explain.Event{At: now, Deleted: 1, Text: "unused images: 1 of 1 gone, 180.0Mi freed, 180.0Mi expected"})
 	}
-	html, err := report.Page{Title: "</script>", Panels: []report.Panel{Panel(s, now, h, now.Add(-defaultPeriod), now)}}.HTML()
+	html, err := webpage.Page{Title: "</script>", Panels: []webpage.Panel{Panel(s, now, h, now.Add(-defaultPeriod), now)}}.HTML()
 	t.Logf("%d bytes", len(html))
 	if ends := strings.Count(string(html), "</script>"); err != nil || len(html) > 300_000 || ends != 2 {
 		t.Errorf("%v, %d scripts", err, ends)

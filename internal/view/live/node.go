@@ -1,4 +1,4 @@
-// Package live is `cleave view`: it makes the page of internal/report from the control socket and
+// Package live is `cleave view`: it makes the page of internal/view/webpage from the control socket and
 // the history, and serves it. It runs in a process of its own, so no browser talks to the proxy's.
 package live
 
@@ -13,10 +13,10 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/history"
-	"github.com/cleave-cri/cleave/internal/history/archive"
-	"github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/webpage"
 )
 
 const (
@@ -107,12 +107,12 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 
 // page shows the last period, with the events of a timeline if one is given. It needs cleave or the
 // history, and names the one that is missing.
-func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain.Timeline) (report.Page, error) {
+func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain.Timeline) (webpage.Page, error) {
 	select {
 	case n.turn <- struct{}{}:
 		defer func() { <-n.turn }()
 	case <-ctx.Done():
-		return report.Page{}, ctx.Err()
+		return webpage.Page{}, ctx.Err()
 	}
 	// Other pages get this answer too, so it does not end with this request.
 	s, unanswered := n.status.get(refresh, nil, func() (view.Status, error) { return n.look(context.WithoutCancel(ctx)) })
@@ -120,14 +120,14 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 	from := now.Add(-period)
 	h, unread := n.history.get(archive.Step, period, func() (archive.History, error) { return archive.Read(n.stateDir, from, now) })
 	if unanswered != nil && unread != nil {
-		return report.Page{}, errors.Join(unanswered, unread)
+		return webpage.Page{}, errors.Join(unanswered, unread)
 	}
 	if timeline != nil {
 		h.Events = timeline.Events
 	}
-	var p report.Panel
+	var p webpage.Panel
 	if unanswered != nil {
-		p = report.NewPanel(h, begin(h, from, now), now, nil)
+		p = webpage.NewPanel(h, begin(h, from, now), now, nil)
 	} else {
 		present := s.Samples(now)
 		for i := range present {
@@ -143,7 +143,7 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 		p.Problems = append(p.Problems, missing.Error())
 	}
 	name, err := os.Hostname()
-	return report.Page{Title: name, Panels: []report.Panel{p}}, err
+	return webpage.Page{Title: name, Panels: []webpage.Panel{p}}, err
 }
 
 // begin is the first moment of a period of which something is known.
@@ -161,7 +161,7 @@ func begin(h archive.History, from, first time.Time) time.Time {
 
 // Report is the page for a file: a period, or all of the history for 0, with the folders of the
 // largest owners, and the events of a timeline if one is given.
-func (n *Node) Report(ctx context.Context, period time.Duration, t *explain.Timeline) (report.Page, error) {
+func (n *Node) Report(ctx context.Context, period time.Duration, t *explain.Timeline) (webpage.Page, error) {
 	page, err := n.page(ctx, cmp.Or(max(period, 0), archive.Kept), t)
 	if err != nil {
 		return page, err
@@ -173,7 +173,7 @@ func (n *Node) Report(ctx context.Context, period time.Duration, t *explain.Time
 	ctx, cancel := context.WithTimeout(ctx, searchLimit)
 	defer cancel()
 	for _, d := range p.Disks {
-		search := func(t *report.Tile, holder, part string) {
+		search := func(t *webpage.Tile, holder, part string) {
 			if !t.Folders {
 				return
 			}

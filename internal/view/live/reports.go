@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 )
@@ -114,7 +114,7 @@ func (n *Node) statusSoFar(ctx context.Context, w io.Writer, q url.Values) (coun
 func formatStatus(w io.Writer, q url.Values, s view.Status) error {
 	switch {
 	case q.Get("format") == "json":
-		return page.JSON(w, s)
+		return termtext.JSON(w, s)
 	case q.Get("all") == "":
 		return writeReport(w, q, s.Brief(time.Now()))
 	}
@@ -135,9 +135,9 @@ func (n *Node) writeDu(ctx context.Context, w io.Writer, q url.Values) error {
 		return err
 	}
 	if q.Get("format") == "json" {
-		return page.JSON(w, found)
+		return termtext.JSON(w, found)
 	}
-	return found.WriteText(page.NewWriter(w), time.Now())
+	return found.WriteText(termtext.NewWriter(w), time.Now())
 }
 
 func measuresItself(peer api.Peer) bool {

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 )
 
 // mostSearches bounds the memory that callers can take.

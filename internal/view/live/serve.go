@@ -16,10 +16,10 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/inpod"
-	"github.com/cleave-cri/cleave/internal/kernelcache"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/lib/inpod"
+	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 

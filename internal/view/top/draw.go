@@ -13,10 +13,10 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -102,7 +102,7 @@ func (f Filesystem) nextPods() string {
 		return ""
 	}
 	if f.Next.NoVictim != "" {
-		return "no pod would be evicted: " + page.Name(f.Next.NoVictim)
+		return "no pod would be evicted: " + termtext.Name(f.Next.NoVictim)
 	}
 	pods := f.Next.Pods[:min(len(f.Next.Pods), shownPods)]
 	names := make([]string, len(pods))
@@ -125,7 +125,7 @@ func used(s engine.Signal, p view.NextPod) string {
 	case s.Resource() == engine.Inodes:
 		return fmt.Sprintf("%d inodes", *p.Used)
 	default:
-		return page.Bytes(clamp.Uint64(*p.Used))
+		return termtext.Bytes(clamp.Uint64(*p.Used))
 	}
 }
 
@@ -136,10 +136,10 @@ func (v View) top() (out []line) {
 	}
 	out = append(out, line{head, bold})
 	for _, text := range v.Verdict {
-		out = append(out, line{page.Text(text), plain})
+		out = append(out, line{termtext.Text(text), plain})
 	}
 	for _, p := range v.Problems[:min(len(v.Problems), shownProblems)] {
-		out = append(out, line{"! " + page.Name(p), red})
+		out = append(out, line{"! " + termtext.Name(p), red})
 	}
 	if more := len(v.Problems) - shownProblems; more > 0 {
 		out = append(out, line{fmt.Sprintf("! and %d more problems (`cleave status`)", more), red})
@@ -158,7 +158,7 @@ func (f Filesystem) lines(width int) (out []line) {
 		stuck = "DOES NOT ANSWER, was: "
 	}
 	out = append(out, line{fmt.Sprintf("%s  %s%s of %s used, %s available  %s %s on %s", view.RoleNames(f.Roles), stuck,
-		page.Bytes(f.UsedBytes), page.Bytes(f.CapacityBytes), page.Bytes(f.AvailableBytes), f.Device, f.Type, page.Name(f.Mountpoint)), bold})
+		termtext.Bytes(f.UsedBytes), termtext.Bytes(f.CapacityBytes), termtext.Bytes(f.AvailableBytes), f.Device, f.Type, termtext.Name(f.Mountpoint)), bold})
 	out = append(out, f.bar("space ", width, f.CapacityBytes, f.UsedBytes, f.AvailableBytes, engine.EphemeralStorage))
 	if f.InodesTotal != nil && f.InodesFree != nil {
 		total, free := *f.InodesTotal, min(*f.InodesFree, *f.InodesTotal)
@@ -187,7 +187,7 @@ func (f Filesystem) marks() string {
 	}
 	var out []string
 	for _, m := range slices.SortedStableFunc(slices.Values(f.Marks), func(a, b assessment.Mark) int { return cmp.Compare(rank(a), rank(b)) }) {
-		amount := page.Bytes(m.Least)
+		amount := termtext.Bytes(m.Least)
 		if m.Inodes() {
 			if !m.Met && m.InSeconds == nil {
 				continue
@@ -271,7 +271,7 @@ func (v View) holderLines() (out [][3]string) {
 		where[f.Device] = f.Device + " " + string(f.Roles[0])
 	}
 	for _, h := range v.Holders {
-		amount := page.Bytes(h.Bytes)
+		amount := termtext.Bytes(h.Bytes)
 		if h.AtLeast {
 			amount = ">=" + amount
 		}
@@ -281,7 +281,7 @@ func (v View) holderLines() (out [][3]string) {
 		case string(owners.Unknown):
 			h.Kind = "folder of no pod"
 		}
-		out = append(out, [3]string{amount, cmp.Or(where[h.Device], h.Device), strings.TrimSpace(h.Kind + " " + page.Name(h.Name))})
+		out = append(out, [3]string{amount, cmp.Or(where[h.Device], h.Device), strings.TrimSpace(h.Kind + " " + termtext.Name(h.Name))})
 	}
 	if len(out) == 0 {
 		out = append(out, [3]string{"-", "", "no known pod or file"})
@@ -293,13 +293,13 @@ func (v View) nextLines() (out [][3]string) {
 	for _, c := range v.Next {
 		amount := "unknown"
 		if c.ExpectedBytes != nil {
-			amount = page.Bytes(clamp.Uint64(*c.ExpectedBytes))
+			amount = termtext.Bytes(clamp.Uint64(*c.ExpectedBytes))
 		}
 		signals := make([]string, len(c.Signals))
 		for i, s := range c.Signals {
 			signals[i], _ = strings.CutSuffix(string(s), ".available")
 		}
-		out = append(out, [3]string{amount, string(c.Kind), fmt.Sprintf("%s  %s  %s", page.Name(cmp.Or(c.Name, c.ID)), record.Item{Rule: c.Rule}.Reason(), strings.Join(signals, ", "))})
+		out = append(out, [3]string{amount, string(c.Kind), fmt.Sprintf("%s  %s  %s", termtext.Name(cmp.Or(c.Name, c.ID)), record.Item{Rule: c.Rule}.Reason(), strings.Join(signals, ", "))})
 	}
 	switch {
 	case len(out) > 0:
@@ -321,14 +321,14 @@ func (v View) podLines() (out [][3]string) {
 		}
 		device := f.Device + " " + string(f.Roles[0])
 		if f.Next.NoVictim != "" {
-			out = append(out, [3]string{"-", device, "none: " + page.Name(f.Next.NoVictim)})
+			out = append(out, [3]string{"-", device, "none: " + termtext.Name(f.Next.NoVictim)})
 			continue
 		}
 		if f.Next.OnlyIfCause && len(f.Next.Pods) > 0 {
 			out = append(out, [3]string{"-", device, "none, unless it causes a shortage; the order is:"})
 		}
 		for _, p := range f.Next.Pods[:min(len(f.Next.Pods), shownPods)] {
-			out = append(out, [3]string{used(f.Next.Signal, p), device, p.String() + "  " + page.Name(p.Why)})
+			out = append(out, [3]string{used(f.Next.Signal, p), device, p.String() + "  " + termtext.Name(p.Why)})
 		}
 	}
 	if len(out) == 0 {
@@ -362,7 +362,7 @@ const listed = 20
 
 // WriteText prints a view as tables, for output that is not a terminal.
 func (v View) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
+	out := termtext.NewWriter(w)
 	for _, l := range v.top() {
 		out.Printf("%s\n", l.text)
 	}
@@ -378,13 +378,13 @@ func (v View) WriteText(w io.Writer, _ time.Time) error {
 		if f.Stuck {
 			roles += " (does not answer)"
 		}
-		row(f.Device, page.Bytes(f.CapacityBytes), page.Bytes(f.UsedBytes), page.Bytes(f.AvailableBytes), inodes, roles, page.Name(f.Mountpoint))
+		row(f.Device, termtext.Bytes(f.CapacityBytes), termtext.Bytes(f.UsedBytes), termtext.Bytes(f.AvailableBytes), inodes, roles, termtext.Name(f.Mountpoint))
 	}
 	row()
 	row("THRESHOLD", "AT", "DEVICE", "STATE")
 	for _, f := range v.Filesystems {
 		for _, m := range f.Marks {
-			least, state := page.Bytes(m.Least), "-"
+			least, state := termtext.Bytes(m.Least), "-"
 			if m.Inodes() {
 				least = fmt.Sprint(m.Least)
 			}

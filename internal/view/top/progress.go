@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -74,13 +74,13 @@ func (p *Progress) show(lines []string, counted int64) {
 			count += " So far:\n  " + strings.Join(lines, "\n  ")
 		}
 		p.noted = time.Now()
-		fmt.Fprintln(p.Notes, page.Text(count))
+		fmt.Fprintln(p.Notes, termtext.Text(count))
 		return
 	}
 	_, height := Terminal{Out: p.Screen}.size()
 	lines = append(lines[:min(len(lines), max(height-2, 0))], count)
 	// Without wrapping, each line takes one row.
-	fmt.Fprintf(p.Screen, "%s\x1b[?7l%s\n\x1b[?7h", p.erase(), page.Text(strings.Join(lines, "\n")))
+	fmt.Fprintf(p.Screen, "%s\x1b[?7l%s\n\x1b[?7h", p.erase(), termtext.Text(strings.Join(lines, "\n")))
 	p.drawn = len(lines)
 }
 

@@ -22,9 +22,9 @@ import (
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -168,7 +168,7 @@ func TestPictures(t *testing.T) {
 	t.Run("view.json", func(t *testing.T) {
 		t.Parallel()
 		var out bytes.Buffer
-		if err := page.JSON(&out, view); err != nil {
+		if err := termtext.JSON(&out, view); err != nil {
 			t.Fatal(err)
 		}
 		compare(t, "view.json", out.String())

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/cleave-cri/cleave/internal/notready"
+	"github.com/cleave-cri/cleave/internal/lib/notready"
 )
 
 // notRegistered is the reason if the runtime is not ready because of this plugin, in the

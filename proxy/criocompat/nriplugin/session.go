@@ -10,7 +10,7 @@ import (
 	"github.com/containerd/nri/pkg/api"
 	"go.uber.org/zap"
 
-	"github.com/cleave-cri/cleave/internal/nri"
+	"github.com/cleave-cri/cleave/internal/lib/nri"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 )
 

@@ -1,7 +1,7 @@
 // Package boltfile manages the file of a bbolt database on a disk that may be
 // full: its lock, its preallocated space, and a ballast file that can be
 // released. It does not know the content, and imports nothing else of this
-// module. Only snapshot/split and internal/disks may import it.
+// module. Only snapshot/split and internal/install/disks may import it.
 package boltfile
 
 import (

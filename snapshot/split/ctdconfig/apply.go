@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 )
 
 // dumpTimeout bounds one `containerd config dump`, which takes milliseconds.

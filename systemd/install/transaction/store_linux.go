@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 )
 
 const (

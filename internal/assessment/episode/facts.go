@@ -1,0 +1,157 @@
+// Package episode puts past evictions together from what remains of them, and says whether a pod was the cause of a
+// shortage or a bystander. It is pure, and builds for every system. Below it, objects and journal read the facts from the
+// API server and from the kubelet's log, and account words the answer.
+package episode
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/assessment/history"
+	"github.com/cleave-cri/cleave/internal/lib/workload"
+)
+
+// Source is where a fact was recorded.
+type Source string
+
+// The sources, from the least exact time of an eviction to the most exact.
+const (
+	FromHistory Source = "cleave's history"
+	FromStatus  Source = "the pod's status"
+	FromEvent   Source = "an event"
+	FromJournal Source = "the kubelet's journal"
+)
+
+// Facts are what some sources have. An eviction is listed once for each of them.
+type Facts struct {
+	Evictions []Eviction `json:"evictions,omitempty"`
+	Pods      []Pod      `json:"pods,omitempty"`
+	Nodes     []Node     `json:"nodes,omitempty"`
+	// Gaps say which sources were not read, or only in part.
+	Gaps []Gap `json:"gaps,omitempty"`
+}
+
+// Gap says why facts of a source are missing.
+type Gap struct {
+	Source Source `json:"source"`
+	Why    string `json:"why"`
+	// Before is zero unless only facts before that time are missing.
+	Before time.Time `json:"before,omitzero"`
+}
+
+// Eviction is the end of a pod against its owner's will, or its rejection by a node.
+type Eviction struct {
+	// Pod is namespace/name. The journal has no UID.
+	Pod  string    `json:"pod"`
+	UID  string    `json:"uid,omitempty"`
+	Node string    `json:"node,omitempty"`
+	At   time.Time `json:"at"`
+	// Message is as it was recorded, and Reason what it means.
+	Message string `json:"message,omitempty"`
+	Reason
+	// Ranked are the pods that the kubelet has chosen from, if the journal has them.
+	Ranked []string `json:"ranked,omitempty"`
+	// Had describes the pod's files, if a running cleave has seen them.
+	Had     string   `json:"had,omitempty"`
+	Sources []Source `json:"sources"`
+}
+
+// Node is what is known of a node itself. A user of one namespace has none of it.
+type Node struct {
+	Name string `json:"name"`
+	// Gone says that it was deleted.
+	Gone bool `json:"gone,omitempty"`
+	// AllPods says that its pods of all namespaces were listed.
+	AllPods bool `json:"allPods,omitempty"`
+	// PressureSince is when its present DiskPressure began, PressureUntil when its last one ended.
+	PressureSince time.Time `json:"pressureSince,omitzero"`
+	PressureUntil time.Time `json:"pressureUntil,omitzero"`
+	Log           Log       `json:"log,omitzero"`
+	// Now are its disks at present, Past those of cleave's history around the evictions, the oldest first.
+	Now  []history.Sample `json:"now,omitempty"`
+	Past []history.Sample `json:"past,omitempty"`
+	// Kept are the large volumes on those disks at present that outlast their pods.
+	Kept []Kept `json:"kept,omitempty"`
+}
+
+// Kept is a hostPath that only one workload may write to, or a claim that is a folder on the node.
+type Kept struct {
+	// Disk is the ID of its sample. Name is the path of a hostPath, and namespace/name of a claim.
+	Disk   string         `json:"disk"`
+	Name   string         `json:"name"`
+	Amount history.Amount `json:"amount"`
+}
+
+// Log is what the kubelet's journal has beside evictions.
+type Log struct {
+	Shortages []Shortage `json:"shortages,omitempty"`
+	// Images are the unused images that the kubelet has deleted, FailedPulls the pulls that have run out of space.
+	Images      []DeletedImage `json:"images,omitempty"`
+	FailedPulls []time.Time    `json:"failedPulls,omitempty"`
+	// EmptyDirs are the names of the emptyDirs of evicted pods, by namespace/name.
+	EmptyDirs map[string][]string `json:"emptyDirs,omitempty"`
+}
+
+// DeletedImage is an image that the kubelet has deleted. Bytes is its compressed size.
+type DeletedImage struct {
+	At    time.Time `json:"at"`
+	Bytes int64     `json:"bytes"`
+}
+
+// Shortage is a period in which the kubelet tried to reclaim a resource.
+type Shortage struct {
+	Rule  Rule      `json:"rule"`
+	From  time.Time `json:"from"`
+	Until time.Time `json:"until"`
+	End   End       `json:"end,omitempty"`
+}
+
+// End is the last thing that the kubelet did about a shortage that is over. It is empty if the end is not known.
+type End string
+
+// The ends.
+const (
+	AfterEviction End = "eviction"
+	// AfterGarbage is the deletion of dead containers and unused images.
+	AfterGarbage End = "garbage"
+	// AfterNothing says that the kubelet had no pod left to evict.
+	AfterNothing End = "nothing"
+)
+
+// Add adds the facts of other sources. Of a pod or a node that both have, theirs counts.
+func (f *Facts) Add(o Facts) {
+	theirs := map[string]bool{}
+	for _, p := range o.Pods {
+		theirs[p.UID] = true
+	}
+	f.Pods = append(slices.DeleteFunc(f.Pods, func(p Pod) bool { return theirs[p.UID] }), o.Pods...)
+	f.Nodes = slices.Concat(o.Nodes, f.Nodes)
+	f.Evictions, f.Gaps = append(f.Evictions, o.Evictions...), append(f.Gaps, o.Gaps...)
+}
+
+// Node returns what is known of a node, which may be nothing.
+func (f Facts) Node(name string) Node {
+	if i := slices.IndexFunc(f.Nodes, func(n Node) bool { return n.Name == name }); i >= 0 {
+		return f.Nodes[i]
+	}
+	return Node{Name: name}
+}
+
+// Spec returns an evicted pod, or with own false another pod of its controller. It is nil if there is neither.
+func (f Facts) Spec(e Eviction) (_ *Pod, own bool) {
+	var fellow *Pod
+	for i := range f.Pods {
+		p := &f.Pods[i]
+		if p.UID == e.UID {
+			return p, true
+		}
+		if rest, ok := strings.CutPrefix(e.Pod, p.Prefix); p.Workload != "" && (ok && p.Prefix != "" && workload.IsSuffix(rest) || p.Name == e.Pod) {
+			fellow = p
+		}
+	}
+	return fellow, false
+}
+
+// Names says whether a user's word, which may lack the namespace, names a pod.
+func Names(word, pod string) bool { return pod == word || strings.HasSuffix(pod, "/"+word) }

@@ -1,0 +1,91 @@
+package reclaiming
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/evict/memory"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
+)
+
+// errNoReclaim says that this cleave does not reclaim.
+var errNoReclaim = errors.New("reclaim is disabled: set reclaim.enabled in the configuration and restart cleave")
+
+// unavailable returns why reclaim can't run; nil if it can. r may be nil.
+func (r *Service) unavailable() error {
+	if r == nil {
+		return errNoReclaim
+	}
+	return r.files.Unavailable()
+}
+
+// Plan says for each signal of bytes what would be reclaimed now.
+func (r *Service) Plan(ctx context.Context) (any, error) {
+	if err := r.unavailable(); err != nil {
+		return nil, err
+	}
+	return r.planner.Plan(ctx, r.loop.Status(), r.loop.Pause.State().Reason(), false)
+}
+
+// Collect answers [api.CollectPath]. r may be nil.
+func (r *Service) Collect(ctx context.Context, request plan.CollectRequest) (any, error) {
+	if err := r.unavailable(); err != nil {
+		return nil, err
+	}
+	steps, err := r.loop.Collect(ctx, request.DryRun)
+	switch {
+	case errors.Is(err, evict.ErrNotActing):
+		return nil, err
+	case errors.Is(err, evict.ErrPaused) && len(steps) == 0:
+		return nil, fmt.Errorf("%w: %s", err, r.loop.Pause.State().Reason())
+	}
+	c := plan.Collected{DryRun: request.DryRun, Steps: steps, Names: r.planner.NamesIn(ctx, steps)}
+	if err != nil {
+		c.Problem = err.Error()
+	}
+	return c, nil
+}
+
+// Pause answers [api.PausePath]. r may be nil.
+func (r *Service) Pause(_ context.Context, request evict.PauseRequest) (any, error) {
+	if r == nil {
+		return nil, errNoReclaim
+	}
+	state, err := r.loop.Pause.Set(request.Pause)
+	out := evict.Paused{Asked: request.Pause, Why: state.Reason()}
+	if err != nil {
+		out.Problem = err.Error()
+	}
+	return out, nil
+}
+
+// AskPause begins or ends a pause of reclaim and evictions on this node. If no cleave runs, the
+// pause holds for the next one.
+func AskPause(ctx context.Context, cfg config.Config, pause bool) (out evict.Paused, _ error) {
+	socket := cfg.Control.Endpoint.Path()
+	err := api.Send(ctx, socket, http.MethodPost, api.PausePath, evict.PauseRequest{Pause: pause}, &out)
+	if !errors.Is(err, api.ErrNotRunning) {
+		return out, api.Asked("pause or resume", socket, err)
+	}
+	lock, err := statefile.LockFolder(cfg.StateDir)
+	if err != nil {
+		return out, fmt.Errorf("cleave does not answer on %s, and its state can't be changed: %w", socket, err)
+	}
+	defer lock.Close() //nolint:errcheck // it ends with the process at the latest
+	var p evict.PauseState
+	if p.Pause, _, err = memory.ReadPause(cfg.StateDir); err != nil {
+		return out, err
+	}
+	p = p.Set(pause, time.Now())
+	if err := memory.WritePause(cfg.StateDir, p.Pause); err != nil {
+		return out, err
+	}
+	return evict.Paused{Why: p.Reason(), Asked: pause, Stopped: true}, nil
+}

@@ -1,0 +1,281 @@
+package disks
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/moby/sys/atomicwriter"
+
+	"github.com/cleave-cri/cleave/internal/install/disks/metadb"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/snapshot/ondisk"
+	"github.com/cleave-cri/cleave/snapshot/split"
+	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
+)
+
+// problemFile is the usual [Node.Problem].
+const problemFile = "/run/cleave/disks-problem"
+
+func (n Node) problemPath() string { return cmp.Or(n.Problem, problemFile) }
+
+// Attach brings the disks into the wanted layout, before containerd or the split snapshotter starts. It completes a move,
+// renews what was lost, and mounts the folders. While containerd runs it does nothing. After an error containerd must not
+// start. recovered says that the attempt before this one had failed.
+func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
+	err := n.locked(ctx, func(s *state) error {
+		l := cmp.Or(s.Leaving, s.Current, s.Wanted)
+		if l == nil {
+			return nil
+		}
+		if running, err := inUse(l.mainDatabase()); err != nil || running {
+			return err
+		}
+		err := n.attach(ctx, s)
+		if errors.Is(err, boltfile.ErrDamaged) && s.Current != nil {
+			err = fmt.Errorf("a database of images and containers is damaged. To start again without them, run `%s && systemctl reboot`. The error was: %w", l.forget(), err)
+		}
+		return err
+	})
+	path := n.problemPath()
+	if err != nil {
+		return false, errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), atomicwriter.WriteFile(path, []byte(err.Error()), 0o644))
+	}
+	return os.Remove(path) == nil, nil
+}
+
+// forget is the command that deletes the databases, after which the layout is renewed like an empty disk.
+func (l Layout) forget() string {
+	command := "rm -f " + shell.Quote(l.movedMainDatabase())
+	for _, database := range slices.Sorted(maps.Values(l.movedDatabases())) {
+		command += " " + shell.Quote(database)
+	}
+	return command
+}
+
+// Failure says why containerd can't start, with the remedy; empty if the disks are not the reason.
+func (n Node) Failure() string {
+	if !exists(n.statePath()) {
+		return ""
+	}
+	text, _ := os.ReadFile(n.problemPath()) //nolint:errcheck // then there is none
+	return string(text)
+}
+
+func (n Node) attach(ctx context.Context, s *state) error {
+	if s.Leaving != nil {
+		if err := n.leave(s); err != nil {
+			return err
+		}
+	}
+	if s.Current == nil && s.Wanted != nil {
+		if err := n.stopSnapshotter(ctx, *s.Wanted); err != nil {
+			return err
+		}
+		if err := n.moveIn(ctx, s); errors.Is(err, ErrNotMounted) {
+			return err
+		} else if err != nil {
+			return fmt.Errorf("move containerd's files to %s: %w. It is tried again; `cleave install --yes --revert` gives an unfinished install up", s.Wanted.Images.Folder, err)
+		}
+	}
+	if s.Current == nil {
+		return nil
+	}
+	if err := n.mount(ctx, s); err != nil {
+		return err
+	}
+	if s.Wanted != nil {
+		return n.importLayers(ctx, s)
+	}
+	if err := n.stopSnapshotter(ctx, *s.Current); err != nil {
+		return err
+	}
+	if err := n.moveOut(ctx, s); err != nil {
+		return err
+	}
+	return n.leave(s)
+}
+
+// stopSnapshotter ends a running split snapshotter. If systemd starts it again, its own [Node.Attach] waits for this one.
+func (n Node) stopSnapshotter(ctx context.Context, l Layout) error {
+	if !l.Split() {
+		return nil
+	}
+	if running, err := inUse(l.Database + ".lock"); err != nil || !running {
+		return err
+	}
+	return n.StopSnapshotter(ctx)
+}
+
+// mount mounts the current layout, after renewing it if a disk is not the one that it was.
+func (n Node) mount(ctx context.Context, s *state) error {
+	l := *s.Current
+	if err := l.present(); err != nil {
+		return err
+	}
+	own := true
+	for _, d := range l.disks() {
+		m, err := d.marker()
+		if err != nil {
+			return err
+		}
+		own = own && m.ID == s.ID
+	}
+	if own {
+		var err error
+		if own, err = l.hasDatabases(); err != nil {
+			return err
+		}
+	}
+	if !own || len(slices.DeleteFunc(l.parts(), part.isMounted)) > 0 {
+		if err := n.verify(ctx, s, l, own); err != nil {
+			return err
+		}
+	}
+	if !s.Settled {
+		if err := l.setAside(); err != nil {
+			return err
+		}
+	}
+	for _, p := range slices.DeleteFunc(l.parts(), part.isMounted) {
+		if err := p.mount(); err != nil {
+			return err
+		}
+	}
+	if err := reserve(l.mainDatabase()); errors.Is(err, syscall.EROFS) {
+		return fmt.Errorf("the disk of %s is read-only: see `dmesg`, mount it or an empty one for writing, and run `systemctl reboot`", l.Images.Folder)
+	} else if err != nil { // as on a full disk, where the earlier reserve is what containerd lives on
+		fmt.Fprintf(n.Out, "no room was reserved for %s: %v\n", l.mainDatabase(), err)
+	}
+	return nil
+}
+
+// hasDatabases reports whether those of containerd itself are there. With a damaged one it would start, but run no pod.
+func (l Layout) hasDatabases() (bool, error) {
+	err := metadb.Check(l.movedMainDatabase())
+	if !l.Split() {
+		err = errors.Join(err, metadb.Check(l.movedDatabases()[overlay]))
+	}
+	return exists(l.movedMainDatabase()), err
+}
+
+// verify renews a layout unless its disks are the node's own, and still have what their databases say.
+func (n Node) verify(ctx context.Context, s *state, l Layout, own bool) (err error) {
+	if err := n.stopSnapshotter(ctx, l); err != nil {
+		return err
+	}
+	for _, p := range l.parts() {
+		own = own && exists(p.source)
+	}
+	if own && l.Split() {
+		own, err = split.Accept(ctx, l.store())
+	}
+	if err != nil || own {
+		return err
+	}
+	return n.renew(ctx, s, l)
+}
+
+func errRunning(l Layout) error {
+	return fmt.Errorf("%s or its database was replaced while containers run on it. Put the disk back, or run `systemctl reboot` to go on with this one", l.layersFolder())
+}
+
+// renew starts anew with the images that the image disk has, and without containers: their records on one disk no longer fit
+// their files on the other.
+func (n Node) renew(ctx context.Context, s *state, l Layout) error {
+	if running, err := l.hasContainers(); err != nil || running {
+		return errors.Join(err, errRunning(l))
+	}
+	fmt.Fprintln(n.Out, "a disk is empty or was replaced: keeping the images that", l.Images.Folder, "has, and forgetting all containers")
+	// From here on no marker fits, until all is done.
+	s.ID = rand.Text()
+	if err := n.save(s); err != nil {
+		return err
+	}
+	for holds, d := range l.disks() {
+		if err := d.prepare(ctx, holds, l); err != nil {
+			return err
+		}
+	}
+	if err := l.renewRoots(ctx); err != nil {
+		return err
+	}
+	// No record is left of what overlayfs has from before the move, and containerd does not look at a snapshotter that it never uses.
+	if l.Split() && s.Settled && !exists(l.movedMainDatabase()) {
+		if err := discard(ctx, filepath.Join(l.Root, overlayFolder)); err != nil {
+			return err
+		}
+	}
+	if err := metadb.Update(l.movedMainDatabase(), func(db metadb.DB) error {
+		return errors.Join(db.ForgetContainers(l.Namespace, ""), l.forgetLostSnapshots(db))
+	}); err != nil {
+		return err
+	}
+	return l.markAll(s.ID, true)
+}
+
+// prepare gives a disk its folders. It deletes what can't be used: an unfinished copy, or one that lacks a part.
+func (d Disk) prepare(ctx context.Context, holds role, l Layout) error {
+	m, err := d.marker()
+	if err != nil {
+		return err
+	}
+	parts := slices.DeleteFunc(l.parts(), func(p part) bool { return filepath.Dir(p.source) != d.path() })
+	lost := func(p part) bool {
+		return !exists(p.source) || p.name == metadataFolder && !exists(l.movedMainDatabase())
+	}
+	if m.Complete && !slices.ContainsFunc(parts, lost) {
+		return nil
+	}
+	if err := errors.Join(d.mark(marker{Holds: holds}), d.empty(ctx)); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		if err := makeLike(p.source, p.old()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// empty deletes containerd's files on a disk, and keeps the marker.
+func (d Disk) empty(ctx context.Context) error {
+	inside, err := entries(d.path())
+	for name := range inside {
+		if err == nil && name != markerName {
+			err = removeTree(ctx, d.path(name))
+		}
+	}
+	return err
+}
+
+func (l Layout) renewRoots(ctx context.Context) error {
+	if !l.Split() {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(l.store().Database), 0o700); err != nil {
+		return err
+	}
+	return split.Renew(ctx, l.store())
+}
+
+// forgetLostSnapshots removes containerd's records of snapshots that their snapshotter does not have.
+func (l Layout) forgetLostSnapshots(db metadb.DB) error {
+	for snapshotter, database := range l.movedDatabases() {
+		all, err := ondisk.Snapshots(database)
+		if err != nil {
+			return err
+		}
+		if err := db.KeepSnapshots(snapshotter, func(name string) bool { return all[name].ID != "" }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
