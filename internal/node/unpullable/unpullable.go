@@ -95,10 +95,12 @@ func (u *Images) Unused(w node.Workloads) []string {
 
 // Run keeps the images up to date until ctx ends.
 func (u *Images) Run(ctx context.Context) {
-	for {
+	for retry := listGap; ; {
 		rest := listEvery
-		if !u.List(ctx) {
-			rest = listGap
+		if u.List(ctx) {
+			retry = listGap
+		} else { // an image may be unreadable for good
+			rest, retry = retry, min(2*retry, listEvery)
 		}
 		if !wait.For(ctx, listGap, nil) || !wait.For(ctx, rest, u.changed) {
 			return
@@ -107,14 +109,15 @@ func (u *Images) Run(ctx context.Context) {
 }
 
 // List lists the images, and reads the new ones. An image without a tag is left to the kubelet: nothing
-// can ask for it.
-func (u *Images) List(ctx context.Context) (ok bool) {
+// can ask for it. It reports whether it could read all.
+func (u *Images) List(ctx context.Context) (complete bool) {
 	listing, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	answer, err := u.cri.ListImages(listing, &runtimeapi.ListImagesRequest{})
 	if err != nil {
 		return false
 	}
+	complete = true
 	before, now := u.all(), map[string]imageOrigin{}
 	tagged := map[string]bool{} // all tags, and the IDs of their images
 	for _, listed := range answer.GetImages() {
@@ -129,8 +132,9 @@ func (u *Images) List(ctx context.Context) (ok bool) {
 		case !slices.Equal(names, image.names):
 			reading, cancel := context.WithTimeout(ctx, askTimeout)
 			found, err := u.read(reading, append([]string{id}, names...))
+			cancel()
 			// After an error what was known stays, and the next list tries again.
-			if cancel(); err == nil {
+			if complete = complete && err == nil; err == nil {
 				image = imageOrigin{names: names, unpullable: found.NotRepullable != ""}
 			} else if !known {
 				continue
@@ -146,5 +150,5 @@ func (u *Images) List(ctx context.Context) (ok bool) {
 			u.lost(image.names[0])
 		}
 	}
-	return true
+	return complete
 }

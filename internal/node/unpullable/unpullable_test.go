@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -62,5 +64,34 @@ func TestLoss(t *testing.T) {
 		if !slices.Equal(lost, tc.lost) || u.Has("a") != tc.has {
 			t.Errorf("%s: lost %q, want %q; Has is %t, want %t", tc.name, lost, tc.lost, u.Has("a"), tc.has)
 		}
+	}
+}
+
+// An image has become unpullable, and the first reads of it fail.
+func TestAFailedReadIsRepeatedSoon(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		failures, mostReads int
+		after               time.Duration
+		has                 bool
+	}{
+		{failures: 2, after: 15 * time.Second, has: true, mostReads: 3},
+		{failures: 1000, after: time.Hour, mostReads: 20},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			reads := 0
+			u := &Images{cri: lister{images: tagsByID{"a": {"dev"}}}, read: func(context.Context, []string) (inventory.Image, error) {
+				if reads++; reads <= tc.failures {
+					return inventory.Image{}, errors.New("busy")
+				}
+				return inventory.Image{NotRepullable: "it was imported"}, nil
+			}}
+			u.images.Store(&map[string]imageOrigin{"a": {names: []string{"pulled"}}})
+			ctx, cancel := context.WithTimeout(t.Context(), tc.after)
+			defer cancel()
+			if u.Run(ctx); u.Has("a") != tc.has || reads > tc.mostReads {
+				t.Errorf("%+v: Has is %t after %d reads", tc, u.Has("a"), reads)
+			}
+		})
 	}
 }
