@@ -66,6 +66,8 @@ type Pod struct {
 	// Phase is status.phase, empty if unknown. Terminating says that the pod is being deleted.
 	Phase       string
 	Terminating bool
+	// Started says that one of its containers has run. An init container or a sidecar does so while the pod is Pending.
+	Started bool
 	// Evicted says that the kubelet has evicted the pod because a disk was short, OverLimit that it
 	// has done so for a limit of ephemeral storage.
 	Evicted, OverLimit bool

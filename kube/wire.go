@@ -179,6 +179,12 @@ var noRegistry = regexp.MustCompile(`dial tcp|no such host|i/o timeout|TLS hands
 // noImage matches those for a registry that lacks or denies an image, and the back-off of a kubelet that gives no cause.
 var noImage = regexp.MustCompile(`(?i): not found|manifest unknown|access denied|authoriz|\b40[134] [A-Z]|^Back-off pulling image "[^"]*"$`)
 
+func (s *wireStatus) started() bool {
+	return slices.ContainsFunc(slices.Concat(s.InitContainers, s.Containers), func(c wireContainerStatus) bool {
+		return c.State.Running != nil || c.State.Terminated != nil || c.LastState.Terminated != nil
+	})
+}
+
 // failingPulls are the images whose pull has failed for a cause.
 func (s *wireStatus) failingPulls(cause *regexp.Regexp) (images []string) {
 	for _, c := range slices.Concat(s.InitContainers, s.Containers) {
@@ -329,7 +335,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 		UID: m.UID, APIUID: m.UID, Namespace: m.Namespace, Name: m.Name,
 		Owner: m.owner(), Controllers: m.controllers(), RestartPolicy: p.Spec.restartPolicy(), Pinned: p.pinned(),
 		Marked: p.Status.disruption().Reason == DisruptionReason, Priority: p.Spec.Priority, GraceSeconds: p.Spec.Grace,
-		QoS: p.Status.QoS, Phase: p.Status.Phase, Evicted: p.Status.evicted(), OverLimit: p.Status.overLimit(), Terminating: m.DeletionTimestamp != nil,
+		QoS: p.Status.QoS, Phase: p.Status.Phase, Started: p.Status.started(), Evicted: p.Status.evicted(), OverLimit: p.Status.overLimit(), Terminating: m.DeletionTimestamp != nil,
 		ToleratesDiskPressure: slices.ContainsFunc(p.Spec.Tolerations, wireToleration.diskPressure),
 	}
 	if from, ok := m.Annotations[annotationSource]; ok && from != "api" && source == SourceKubelet {

@@ -46,7 +46,8 @@ func TestPodIsReadWhole(t *testing.T) {
   "containers":[{"name":"main","env":[{"name":"A","value":"B"}],"resources":{"requests":{"ephemeral-storage":"1Gi","memory":"32Mi"},"limits":{"ephemeral-storage":"0"}}}],
   "volumes":[{"name":"d","emptyDir":{"sizeLimit":"1Gi"}},{"name":"m","emptyDir":{"medium":"Memory"}},{"name":"c","configMap":{"name":"x"}},
     {"name":"h","hostPath":{"path":"/"}},{"name":"g","gitRepo":{"repository":"x"}},{"name":"s","secret":{"secretName":"x"}}]},
-"status":{"phase":"Running","qosClass":"Burstable","containerStatuses":[{"name":"main","allocatedResources":{"memory":"48Mi"}}]}}`)
+"status":{"phase":"Running","qosClass":"Burstable","initContainerStatuses":[{"name":"side","state":{"running":{}}}],
+  "containerStatuses":[{"name":"main","allocatedResources":{"memory":"48Mi"}}]}}`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +66,7 @@ func TestPodIsReadWhole(t *testing.T) {
 			{Name: "d", Kind: engine.EmptyDirDisk, SizeLimit: quantity("1Gi")}, {Name: "m", Kind: engine.EmptyDirMemory}, {Name: "c", Kind: engine.ConfigMap},
 			{Name: "h", Kind: engine.HostPath}, {Name: "g", Kind: engine.GitRepo}, {Name: "s", Kind: engine.OtherVolume},
 		},
-		QoS: "Burstable", Phase: "Running", Terminating: true, ToleratesDiskPressure: true,
+		QoS: "Burstable", Phase: "Running", Started: true, Terminating: true, ToleratesDiskPressure: true,
 	}
 	if diff := cmp.Diff(want, got, sameQuantity); diff != "" {
 		t.Errorf("pod (-want +got):\n%s", diff)

@@ -125,7 +125,7 @@ func (m *Mover) waiting(uid, namespace, name string) *kube.Pod {
 
 // divertible returns a pod that has not started, and whose replacement DiskPressure would keep away; else nil.
 func divertible(view kube.View, pod admission.Pod) *kube.Pod {
-	if known := pending(view, pod, time.Now()); known != nil && !known.ToleratesDiskPressure {
+	if known := pending(view, pod, time.Now()); known != nil && !known.Started && !known.ToleratesDiskPressure {
 		return known
 	}
 	return nil

@@ -57,6 +57,7 @@ func TestWhenAPodIsMoved(t *testing.T) {
 		"no taint":               {func(_ *kube.Pod, p *fakePressure) { p.fails = true }, 2, nil, 0},
 		"it tolerates the taint": {func(p *kube.Pod, _ *fakePressure) { p.ToleratesDiskPressure = true }, 2, nil, 0},
 		"pinned":                 {func(p *kube.Pod, _ *fakePressure) { p.Pinned = true }, 2, nil, 0},
+		"its sidecar runs":       {func(p *kube.Pod, _ *fakePressure) { p.Started = true }, 2, nil, 0},
 		"it starts meanwhile":    {func(pod *kube.Pod, p *fakePressure) { p.meanwhile = func() { pod.Phase = "Running" } }, 2, nil, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
