@@ -483,6 +483,16 @@ func TestReadOnlyDiskIsGivenUp(t *testing.T) {
 		t.Fatal("a disk was given up that has come back since the plan")
 	}
 	readOnly("ro")
+	if n.disks.HasLeft() {
+		t.Fatal("there is no way back, although nothing was deleted")
+	}
+	layers := filepath.Join(n.layout.Root, "io.containerd.snapshotter.v1.overlayfs")
+	n.sh(`mkdir -p "$1"; chattr +i "$1"`, layers)
+	err := n.disks.Abandon(t.Context(), planned)
+	n.sh(`chattr -i "$1"`, layers)
+	if err == nil || !n.disks.HasLeft() {
+		t.Fatalf("after deleting has begun and ended with %v, there seems to be a way back", err)
+	}
 	testnode.Must(t, n.disks.Abandon(t.Context(), planned), n.disks.Abandon(t.Context(), planned))
 	if failure := n.disks.Failure(); failure != "" {
 		t.Errorf("without the disk the node still says: %s", failure)

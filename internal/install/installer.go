@@ -123,7 +123,7 @@ func (i *Installer) installer() install.Installer {
 		Performer: i.node,
 		Tell:      func(line string) { fmt.Fprintln(i.out, line) },
 		InUse:     node{cfg: i.cfg}.unused, // a pod that may be restarted counts as long as it is there
-		Repaired:  i.node.hasLeftDisks,
+		Repaired:  func() bool { return i.node.disks().HasLeft() },
 	}
 	if i.offline != nil {
 		in.Performer, in.InUse = unstarted{i.node}, nil

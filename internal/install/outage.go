@@ -84,12 +84,6 @@ func (i *Installer) undoInOutage(o disks.Outage) (install.Plan, error) {
 	return p, nil
 }
 
-// hasLeftDisks reports whether containerd's files count as being in its own root. If that is unknown, they may.
-func (n node) hasLeftDisks() bool {
-	current, _, err := n.disks().Layouts()
-	return err != nil || current == nil
-}
-
 // loss says what a node loses with the lost disks of a layout.
 func loss(l disks.Layout) string {
 	folders, images := l.Images.Folder, "all images are pulled again, and one that is in no registry is lost"

@@ -95,6 +95,9 @@ func (n Node) Abandon(ctx context.Context, planned Layout) error {
 			return n.leave(s)
 		}
 		o := s.outage()
+		if s.Abandoning != nil { // also if the disk has come back
+			o = &Outage{Layout: *s.Abandoning, Moved: true}
+		}
 		switch {
 		case s.Current == nil && o == nil:
 			return nil
@@ -115,6 +118,10 @@ func (n Node) Abandon(ctx context.Context, planned Layout) error {
 			return err
 		}
 		if err := n.copyBack(ctx, l); err != nil {
+			return err
+		}
+		s.Abandoning = &l
+		if err := n.save(s); err != nil {
 			return err
 		}
 		if err := l.forgetLostDisks(ctx); err != nil {

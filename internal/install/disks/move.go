@@ -214,7 +214,7 @@ func (n Node) commitBack(s *state, l Layout) error {
 	if err := l.markAll(s.ID, false); err != nil {
 		return err
 	}
-	s.Current, s.Leaving = nil, &l
+	s.Current, s.Abandoning, s.Leaving = nil, nil, &l
 	return n.save(s)
 }
 

@@ -42,6 +42,8 @@ type state struct {
 	Current *Layout `json:"current,omitempty"`
 	// Leaving is the former Current after a move back, until its folders have their names again.
 	Leaving *Layout `json:"leaving,omitempty"`
+	// Abandoning is Current with its lost disks, from the moment at which records of their data may have been deleted.
+	Abandoning *Layout `json:"abandoning,omitempty"`
 	// Leftovers are the layouts that a move has begun to fill and no purge has deleted, the newest last.
 	Leftovers []leftover `json:"leftovers,omitempty"`
 	// ID is in the markers of the disks whose records fit each other and this node. A move back ends it.
@@ -116,6 +118,12 @@ func (n Node) locked(ctx context.Context, use func(*state) error) error {
 func (n Node) Layouts() (current, wanted *Layout, _ error) {
 	s, err := n.read()
 	return s.Current, s.Wanted, err
+}
+
+// HasLeft reports whether containerd's files count as being in its own root, or can only go there. If that is unknown, they may.
+func (n Node) HasLeft() bool {
+	s, err := n.read()
+	return err != nil || s.Current == nil || s.Abandoning != nil
 }
 
 // markerName is the file that makes a folder ours. It is written before anything else there.
