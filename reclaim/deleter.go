@@ -124,16 +124,32 @@ func (d *Deleter) retry(ctx context.Context, do func(context.Context) error, fre
 // borrow gives the databases blocks of the filesystem's emergency reserve. With discard_unpacked_layers that is the only
 // way: an image then has no spare files.
 func (d *Deleter) borrow() {
-	on, err := d.r.Node.FilesystemOf(d.r.Files.Root)
-	if err != nil || d.notRestored != nil {
-		return
+	if d.notRestored == nil {
+		d.notRestored = d.r.withReserve(func(lender blocks.Filesystem) error { return lender.Borrow(d.r.Files.reserve) })
 	}
-	if lender, err := blocks.Open(d.r.Files.Root, on.Type); err == nil {
-		defer lender.Close()
-		if err := lender.Borrow(d.r.Files.reserve); errors.Is(err, blocks.ErrNotRestored) {
-			d.notRestored = err
-		}
+}
+
+// RestoreReserve gives containerd's filesystem back what a prune that was killed has borrowed of its emergency reserve.
+func (r *Reclaimer) RestoreReserve() error { return r.withReserve(blocks.Filesystem.Repay) }
+
+// withReserve calls do with containerd's filesystem. It fails only if that leaves the reserve halved.
+func (r *Reclaimer) withReserve(do func(blocks.Filesystem) error) error {
+	if r.Files.Store == nil {
+		return nil
 	}
+	on, err := r.Node.FilesystemOf(r.Files.Root)
+	if err != nil {
+		return nil
+	}
+	lender, err := blocks.Open(r.Files.Root, on.Type)
+	if err != nil {
+		return nil
+	}
+	defer lender.Close()
+	if err := do(lender); errors.Is(err, blocks.ErrNotRestored) {
+		return err
+	}
+	return nil
 }
 
 // deleteRecords leaves the images of unlinked blobs as containerd's discard_unpacked_layers would.

@@ -82,6 +82,11 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 	}); err != nil {
 		return err
 	}
+	if !o.dryRun {
+		if err := pruner.Reclaimer.RestoreReserve(); err != nil {
+			plan.Problems = append(plan.Problems, err.Error())
+		}
+	}
 	if *o.output == "text" {
 		// With --yes the output may be a file on the full disk.
 		if err := plan.WritePlan(out, o.verbose); err != nil && !o.yes || len(plan.Items) == 0 {

@@ -1,5 +1,5 @@
 // Package blocks asks a mounted filesystem what no walk shows: its size, its metadata, which extents are shared, and what
-// lies beneath mount points. It opens no device, and only [Filesystem.Borrow] changes anything. Most calls need
+// lies beneath mount points. It opens no device, and only [Filesystem.Borrow] and [Filesystem.Repay] change anything. Most calls need
 // CAP_SYS_ADMIN, and all may hang with their disk.
 //
 // It imports fsstats/pace of this module; any package may import it.

@@ -12,18 +12,22 @@ import (
 )
 
 // ErrNotRestored is the only error of [Filesystem.Borrow] after which something has changed.
-var ErrNotRestored = errors.New("it is halved until the filesystem is mounted again")
+var ErrNotRestored = errors.New("it is halved until the next prune, or until the filesystem is mounted again")
+
+// loanPrefix and a device's numbers name the file that has the size of its reserve while that is halved. Like the halving, the
+// file ends with a reboot.
+const loanPrefix = "/run/cleave-reserve-"
 
 // Borrow calls allocate while half of the kernel's emergency reserve can be allocated. ext4 and xfs withhold that reserve
-// even from root, and refill it first when space comes free. Repeated calls never reach the other half. Its size is not
-// stored on the disk, so a kill during allocate leaves it halved only until the next mount.
+// even from root, and refill it first when space comes free. Repeated calls never reach the other half. After a kill during
+// allocate it stays halved until the next call, [Filesystem.Repay] or the next mount.
 func (f Filesystem) Borrow(allocate func()) error {
-	// Another borrower would take the half for the whole. The lock ends with Close.
-	if err := unix.Flock(int(f.dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return os.NewSyscallError("flock", err)
+	if err := errors.Join(f.lock(), f.Repay()); err != nil {
+		return err
 	}
 	size, resize, err := f.reserve()
 	if err == nil {
+		_ = os.WriteFile(f.loan(), strconv.AppendInt(nil, size, 10), 0o600) //nolint:errcheck // freeing space must not need any
 		err = resize(size / 2)
 	}
 	if err != nil {
@@ -33,7 +37,42 @@ func (f Filesystem) Borrow(allocate func()) error {
 	if err := resize(size); err != nil {
 		return fmt.Errorf("restore the reserve of %s: %w; %w", f.dir.Name(), err, ErrNotRestored)
 	}
+	_ = os.Remove(f.loan()) //nolint:errcheck // Repay ignores a loan of a reserve that is whole
 	return nil
+}
+
+// Repay restores the reserve if a process was killed in [Filesystem.Borrow]. A size that someone has set since then stays.
+func (f Filesystem) Repay() error {
+	if _, err := os.Stat(f.loan()); err != nil || f.lock() != nil { // there is no loan, or its borrower lives
+		return nil
+	}
+	text, _ := os.ReadFile(f.loan())                   //nolint:errcheck // it has just been repaid
+	whole, _ := strconv.ParseInt(string(text), 10, 64) //nolint:errcheck // it was killed before it had borrowed
+	size, resize, err := f.reserve()
+	if err == nil && whole > 0 && size == whole/2 {
+		err = resize(whole)
+	}
+	if err != nil {
+		return fmt.Errorf("restore the reserve of %s after a prune that was killed: %w; %w", f.dir.Name(), err, ErrNotRestored)
+	}
+	_ = os.Remove(f.loan()) //nolint:errcheck // as in Borrow
+	return nil
+}
+
+// lock lasts until Close. Without it another borrower would take the half for the whole.
+func (f Filesystem) lock() error {
+	return os.NewSyscallError("flock", unix.Flock(int(f.dir.Fd()), unix.LOCK_EX|unix.LOCK_NB))
+}
+
+func (f Filesystem) loan() string { return loanPrefix + f.device() }
+
+// device is major:minor; empty if that is unknown.
+func (f Filesystem) device() string {
+	var st unix.Stat_t
+	if unix.Fstat(int(f.dir.Fd()), &st) != nil {
+		return ""
+	}
+	return fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
 }
 
 // reserve returns the size of the emergency reserve in the filesystem's unit, and the way to change it.
@@ -63,11 +102,7 @@ func (f Filesystem) reserve() (size int64, resize func(int64) error, err error) 
 
 // ext4Setting is the path of one of the filesystem's files in sysfs.
 func (f Filesystem) ext4Setting(name string) (string, error) {
-	var st unix.Stat_t
-	if err := unix.Fstat(int(f.dir.Fd()), &st); err != nil {
-		return "", os.NewSyscallError("fstat", err)
-	}
-	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)))
+	device, err := os.Readlink("/sys/dev/block/" + f.device())
 	return filepath.Join("/sys/fs/ext4", filepath.Base(device), name), err
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -200,6 +201,35 @@ func (n *jammedNode) prunesTo(stored, flags, deleted string) {
 	n.t.Log(n.saysAlone(n.t, "prune --yes "+flags, works, `\nDeleted `+deleted+`\.\n`), time.Since(began))
 	if got := n.stored(); got != stored {
 		n.t.Errorf("containerd has %s, want %s", got, stored)
+	}
+}
+
+// A goroutine that exits in the middle of a loan leaves what a killed prune does.
+func TestPruneRestoresTheReserve(t *testing.T) {
+	t.Parallel()
+	for _, fs := range []disk.FS{disk.Ext4, disk.XFS} {
+		t.Run(string(fs), func(t *testing.T) {
+			t.Parallel()
+			n := startJammed(t, fs)
+			whole, ended := n.reserve(), make(chan error, 1)
+			for range 2 { // the second does not take the half for the whole
+				lender, err := blocks.Open(n.disk.Path(), string(fs))
+				testnode.Must(t, err)
+				go func() {
+					defer func() { lender.Close(); ended <- err }()
+					err = lender.Borrow(runtime.Goexit)
+				}()
+				if err := <-ended; err != nil {
+					t.Skip("this kernel lends nothing:", err)
+				}
+			}
+			if n.saysAlone(t, "prune --dry-run", works); n.reserve() == whole {
+				t.Fatal("the reserve was not halved, or a dry run has changed it")
+			}
+			if n.saysAlone(t, "prune --yes", works); n.reserve() != whole {
+				t.Errorf("the reserve is %s, and was %s", n.reserve(), whole)
+			}
+		})
 	}
 }
 
