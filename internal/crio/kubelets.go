@@ -187,7 +187,7 @@ func summaryOf(client kubeletapi.Client) func(context.Context, int32) (Figures, 
 		}
 		summary, err := client.Summary(ctx, settings)
 		if err != nil {
-			return Figures{}, unseen(err)
+			return Figures{}, unseen(err, client)
 		}
 		return capacitiesOf(summary.Node.Runtime), nil
 	}
@@ -210,10 +210,13 @@ func alike(a, b *uint64) bool { return a == b || a != nil && b != nil && *a == *
 
 // unseen distinguishes a summary that can't be read, which proves nothing, from one that the
 // kubelet can't make.
-func unseen(err error) error {
-	switch {
-	case errors.Is(err, kubeletapi.ErrNotAllowed), errors.Is(err, kubeletapi.ErrNoCredentials):
-		return fmt.Errorf("%w: %w: set crio.kubeletTokenFile to a file with a token that may get nodes/stats", ErrNotAllowed, err)
+func unseen(err error, client kubeletapi.Client) error {
+	const remedy = "set crio.kubeletTokenFile to a file with a token that may get nodes/stats"
+	switch refused := errors.Is(err, kubeletapi.ErrNotAllowed) || errors.Is(err, kubeletapi.ErrNoCredentials); {
+	case refused && client.TokenFile == "":
+		return fmt.Errorf("%w, which is usual and does not affect the split; to have it checked, %s", ErrNotAllowed, remedy)
+	case refused:
+		return fmt.Errorf("%w: %w: %s", ErrNotAllowed, err, remedy)
 	case errors.Is(err, kubeletapi.ErrNoServer):
 		return fmt.Errorf("%w: %w", ErrNotAllowed, err)
 	}

@@ -203,11 +203,15 @@ Its summary is wrong: it has no imageFs
 func TestASummaryThatCannotBeSeenIsNotWrong(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{kubeletapi.ErrNotAllowed, kubeletapi.ErrNoCredentials, kubeletapi.ErrNoServer} {
-		if got := unseen(fmt.Errorf("ask: %w", err)); !errors.Is(got, ErrNotAllowed) || !errors.Is(got, err) {
+		if got := unseen(fmt.Errorf("ask: %w", err), kubeletapi.Client{TokenFile: "/token"}); !errors.Is(got, ErrNotAllowed) || !errors.Is(got, err) {
 			t.Errorf("%v becomes %v", err, got)
 		}
 	}
-	if failed := errors.New("it answers 500"); errors.Is(unseen(failed), ErrNotAllowed) {
+	usual := unseen(fmt.Errorf("%w (403 Forbidden)", kubeletapi.ErrNotAllowed), kubeletapi.Client{})
+	if !errors.Is(usual, ErrNotAllowed) || strings.Contains(usual.Error(), "403") {
+		t.Errorf("without a token, a refusal looks like a fault: %v", usual)
+	}
+	if failed := errors.New("it answers 500"); errors.Is(unseen(failed, kubeletapi.Client{}), ErrNotAllowed) {
 		t.Error("a summary that fails is taken for one that is not shown")
 	}
 }
