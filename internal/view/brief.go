@@ -90,7 +90,7 @@ func (s Status) largestOn(f FilesystemStatus) string {
 	for i, h := range all {
 		if i < shownHolders && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
 			name := s.nameOf(h) + " "
-			if h.AtLeast && h.Name != node.HolderNone && s.Direct != nil && s.Direct.Skipped {
+			if h.AtLeast && h.Name != node.HolderNone {
 				name += "≥ "
 			}
 			names = append(names, name+by.Format(by.amountOf(h))+s.unused(by, h))

@@ -322,11 +322,11 @@ func (s *Snapshotter) spaceOf(path string) (index.Space, error) {
 		return index.Space{}, err
 	}
 	on := index.FS(fmt.Sprintf("%x-%08x%08x", space.Device, uint32(space.ID[0]), uint32(space.ID[1])))
-	s.short.Store(on, space.FreeBytes < space.UsedBytes/4)
+	s.short.Store(on, space.FreeBytes < space.UsedBytes/4 || space.UsedInodes != nil && space.FreeInodes < *space.UsedInodes/4)
 	return index.Space{FS: on, UsedBytes: space.UsedBytes, UsedInodes: space.UsedInodes, At: at}, nil
 }
 
-// mayBeShort says that less than a fifth of a filesystem was free when it was last asked. The snapshotter does not know the
+// mayBeShort says that less than a fifth of a filesystem's space or inodes was free when it was last asked. The snapshotter does not know the
 // kubelet's thresholds; this is the default for images, and root's reserve.
 func (s *Snapshotter) mayBeShort(on index.FS) bool {
 	short, _ := s.short.Load(on)

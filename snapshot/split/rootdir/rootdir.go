@@ -369,6 +369,7 @@ type Space struct {
 	UsedBytes int64
 	// UsedInodes is nil if the kernel does not count them.
 	UsedInodes *int64
+	FreeInodes int64
 	// ID is the kernel's ID of the filesystem (f_fsid).
 	ID [2]int32
 }
@@ -392,7 +393,7 @@ func (r *Root) Space() (s Space, err error) {
 		s = Space{FreeBytes: int64(st.Bfree) * st.Bsize, UsedBytes: int64(st.Blocks-st.Bfree) * st.Bsize, ID: st.Fsid.Val}
 		if st.Files > 0 {
 			used := int64(st.Files - st.Ffree)
-			s.UsedInodes = &used
+			s.UsedInodes, s.FreeInodes = &used, int64(st.Ffree)
 		}
 		return nil
 	})
