@@ -453,7 +453,7 @@ func fatPod(i int) string {
 	return string(text)
 }
 
-// BenchmarkThousandPods measures the heap usage of 1 000 known pods: make bench-kube.
+// BenchmarkThousandPods measures the heap usage of 1 000 known pods.
 func BenchmarkThousandPods(b *testing.B) {
 	const count = 1000
 	list := make([]string, 0, count)

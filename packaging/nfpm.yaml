@@ -1,8 +1,9 @@
-# What is in the packages. `make packages` sets VERSION and ARCH.
+# What is in the packages. `make packages` sets VERSION, REVISION and ARCH.
 name: cleave
 arch: ${ARCH}
 platform: linux
 version: ${VERSION}
+release: ${REVISION}
 version_schema: none
 section: admin
 priority: optional

@@ -28,6 +28,8 @@ are lower bounds. Bytes of names that are not text are shown as \x.
 PATH is a folder, and begins with / or a dot. The output then also says whose
 the files are, and which must not be deleted. That works on any machine, with
 the caller's rights.` + withoutDaemon,
+		Example: `  cleave du shop/web             # the largest files of a pod
+  cleave du /var/lib --inodes    # the folders with most files, and whose they are`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || args[0] == "" {
 				return usageError("Which pod or folder? `cleave status` lists the largest.")

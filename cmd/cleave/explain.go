@@ -39,6 +39,8 @@ reclaimed, which pod was evicted and why that one. FILE is written by
 
 With RULE, such as RANK-9, print the rule: what the kubelet or containerd do
 about disks, and how that was verified. --rules lists all rules.` + withoutDaemon,
+		Example: `  cleave explain             # whom the kubelet would evict first
+  cleave explain shop/web    # why that pod was evicted, or where it ranks`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	l, output := lookFlags(cmd, "state-dir"), outputFlag(cmd)

@@ -14,30 +14,41 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/lib/kernelcache"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/rollout"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
-
-// version is set by the build (-ldflags "-X main.version=..."); empty if it names none.
-var version string
 
 func main() {
 	scenarionode.Main()
 	cobra.EnableCommandSorting = false // the help has the most needed commands first
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
-	release := kernelcache.Limit()
-	err := root().ExecuteContext(ctx)
-	release()
+	err := execute(ctx)
 	stop()
 	var ended scenarionode.CommandError
 	if errors.As(err, &ended) {
 		os.Exit(ended.Code)
 	}
 	if err != nil {
-		if !errors.Is(err, scenarionode.ErrReported) {
+		if !errors.Is(err, scenarionode.ErrReported) && !errors.Is(err, rollout.ErrFailedOnNode) {
 			fmt.Fprintln(os.Stderr, "cleave:", termtext.Text(err.Error()))
 		}
 		os.Exit(1)
 	}
+}
+
+func execute(ctx context.Context) error {
+	cmd, args := root(), os.Args[1:]
+	if os.Getenv(rollout.ForwardEnv) != "" && isForTheNode(cmd, args) {
+		return rollout.Forward(ctx, args)
+	}
+	defer kernelcache.Limit()()
+	return cmd.ExecuteContext(ctx)
+}
+
+// isForTheNode is false for the commands that a pod runs itself, and for the question which version it has.
+func isForTheNode(root *cobra.Command, args []string) bool {
+	cmd, _, err := root.Find(args)
+	return err == nil && !cmd.Hidden && cmd.Name() != "version"
 }
 
 // orInterrupted runs a function that only reads and prints, and ignores ctx: a file may be long, or

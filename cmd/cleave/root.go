@@ -22,10 +22,14 @@ without a command: nothing has to be installed.
 
 Installed between the kubelet and containerd, it corrects their figures about
 filesystems, and can free space before the kubelet evicts pods.`,
+		Example: `  cleave                                 # which disk is short, who fills it, and what to do
+  cleave prune                           # what can be deleted; it asks first
+  cleave explain shop/web                # why that pod was evicted
+  cleave install --images /mnt/second    # the steps that move images to a second disk`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
-		Version:           programVersion(), // for --version and -v
+		Version:           version, // for --version and -v
 	}
 	cmd.SetVersionTemplate(versionLine())
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {

@@ -23,6 +23,9 @@ func statusCommand() *cobra.Command {
 		Short: "Say which disk is short, who fills it, and what happens next",
 		Long: `Say which disk is short of space or inodes, who uses it, what the kubelet or
 cleave will do about it, and which commands show more. Then list the disks.` + withoutDaemon,
+		Example: `  cleave status
+  cleave status --all         # also each disk by kind of data
+  cleave status --since 6h    # what grew; needs a running cleave`,
 		Args: cobra.NoArgs,
 	}
 	statusFlags(cmd, true)

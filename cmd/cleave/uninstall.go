@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,7 +14,7 @@ import (
 )
 
 func uninstallCommand() *cobra.Command {
-	var yes, purge, restart, withoutDisk bool
+	var yes, purge, restart, ignoreBudgets, withoutDisk bool
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove cleave from this node and restore all files",
@@ -24,8 +26,8 @@ install, it does not restart a working kubelet while an eviction threshold is me
 It refuses while a container uses the split snapshotter, and deletes that
 snapshotter's image layers through containerd. --restart-pods is for the pods
 that a drain leaves, such as static ones. It stops the kubelet and removes the
-containers of all pods on that snapshotter, also those of Jobs, and asks no
-disruption budget. The kubelet then creates them again.
+containers of all pods on that snapshotter, also those of Jobs, if their
+disruption budgets allow it. The kubelet then creates them again.
 
 It also refuses while a disk of --images or --containers can't be used, which
 may only be late. --without-disk gives that disk up, and needs no running
@@ -36,12 +38,16 @@ The state folder stays. --purge, now or later, also deletes the snapshotter's
 database and its files on both roots. It refuses if a snapshot is left, if
 another disk is mounted there, or if there are files that the snapshotter did
 not create.`,
+		Example: `  cleave uninstall                         # show the steps
+  cleave uninstall --yes
+  cleave uninstall --yes --restart-pods    # on a drained node with the split snapshotter`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, onlyConfig)
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the split snapshotter's files and database")
 	cmd.Flags().BoolVar(&restart, "restart-pods", false, "restart the pods that use the split snapshotter")
+	cmd.Flags().BoolVar(&ignoreBudgets, "ignore-budgets", false, "with --restart-pods, also those whose disruption budgets refuse")
 	cmd.Flags().BoolVar(&withoutDisk, "without-disk", false, "give up a disk that is dead or not mounted, with its images and containers")
 	ignorePressure := ignorePressureFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
@@ -57,15 +63,15 @@ not create.`,
 		if withoutDisk {
 			in.GiveUpDisks()
 		}
-		var restarted []string
+		restarted := map[string]nodeinstall.Pod{}
 		if restart {
-			restarts := &nodeinstall.Restarts{May: func(p nodeinstall.Pod) bool { restarted = append(restarted, p.String()); return true }}
+			restarts := &nodeinstall.Restarts{May: func(p nodeinstall.Pod) bool { restarted[p.String()] = p; return true }}
 			in.Allow(restarts)
 			defer func() { err = errors.Join(err, restarts.StartKubelet(cmd.Context())) }()
 		}
 		plan, err := in.UninstallPlan(cmd.Context())
 		if len(restarted) > 0 {
-			plan.Notes = append(plan.Notes, "these pods are restarted: "+strings.Join(restarted, ", "))
+			plan.Notes = append(plan.Notes, "these pods are restarted: "+strings.Join(slices.Sorted(maps.Keys(restarted)), ", "))
 		}
 		switch {
 		case errors.Is(err, nodeinstall.ErrInUse) && !restart:
@@ -86,6 +92,15 @@ not create.`,
 				return err
 			}
 			plan.Notes = append(plan.Notes, note)
+		}
+		if len(restarted) > 0 && !ignoreBudgets {
+			note, err := in.CheckBudgets(cmd.Context(), slices.Collect(maps.Values(restarted)), yes)
+			if err != nil {
+				return fmt.Errorf("%w\nNothing was changed. Drain the node (kubectl drain), or add --ignore-budgets", err)
+			}
+			if note != "" {
+				plan.Notes = append(plan.Notes, note)
+			}
 		}
 		if err := showAndRun(cmd, in, plan, yes); err != nil || !purge || !yes {
 			return err

@@ -3,32 +3,19 @@ package main
 import (
 	"fmt"
 	"runtime"
-	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
+
+	source "github.com/cleave-cri/cleave/internal/lib/version"
 )
 
-// programVersion is the version set by the build, otherwise the module's version, which `go
-// install` records.
-func programVersion() string {
-	info, _ := debug.ReadBuildInfo()
-	return versionOf(version, info)
-}
-
-func versionOf(named string, info *debug.BuildInfo) string {
-	switch {
-	case named != "":
-		return named
-	case info == nil || info.Main.Version == "" || info.Main.Version == "(devel)":
-		return "development"
-	default:
-		return info.Main.Version
-	}
-}
+// version can be overridden by the build (-ldflags "-X main.version=...").
+var version = source.Release
 
 // versionLine is what `cleave version`, --version and -v print.
 func versionLine() string {
-	return fmt.Sprintf("cleave %s %s %s/%s\n", programVersion(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	return strings.TrimSpace(fmt.Sprintf("cleave %s %s %s/%s %s", version, runtime.Version(), runtime.GOOS, runtime.GOARCH, source.Commit())) + "\n"
 }
 
 func versionCommand() *cobra.Command {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"runtime/debug"
 	"strings"
 	"testing"
 )
@@ -10,7 +9,7 @@ import (
 func TestVersion(t *testing.T) {
 	t.Parallel()
 	want, err := run(t, "version")
-	if err != nil || !strings.HasPrefix(want, "cleave "+programVersion()+" go") {
+	if err != nil || !strings.HasPrefix(want, "cleave "+version+" go") {
 		t.Fatalf("cleave version says %q, %v", want, err)
 	}
 	for _, flag := range []string{"--version", "-v"} {
@@ -20,27 +19,11 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestVersionOf(t *testing.T) {
+func TestWhichCommandsThePodForwards(t *testing.T) {
 	t.Parallel()
-	module := func(version string) *debug.BuildInfo {
-		return &debug.BuildInfo{Main: debug.Module{Version: version}}
-	}
-	for _, tc := range []struct {
-		name, named string
-		info        *debug.BuildInfo
-		want        string
-	}{
-		{"named by the build", "1.2.3", module("v9.9.9"), "1.2.3"},
-		{"go install", "", module("v0.3.0"), "v0.3.0"},
-		{"go build of a folder without history", "", module("(devel)"), "development"},
-		{"go test", "", module(""), "development"},
-		{"without build information", "", nil, "development"},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel()
-			if got := versionOf(tc.named, tc.info); got != tc.want {
-				t.Errorf("version %q, want %q", got, tc.want)
-			}
-		})
+	for typed, want := range map[string]bool{"": true, "plan": true, "prune --yes": true, "rollout --node a -- --mode=cri": false, "gateway": false, "version": false} {
+		if got := isForTheNode(root(), strings.Fields(typed)); got != want {
+			t.Errorf("cleave %s: got %t", typed, got)
+		}
 	}
 }

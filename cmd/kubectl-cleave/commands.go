@@ -29,6 +29,10 @@ That pod has root's rights on the node, pulls no image, displaces no other pod,
 and also starts under DiskPressure. It only reads, except for "prune".
 
 All commands also take the connection flags that "kubectl options" lists.`,
+		Example: `  kubectl cleave                        # the disks of all nodes
+  kubectl cleave worker-1               # who fills the disks of one
+  kubectl cleave explain web -n shop    # why that pod was evicted
+  kubectl cleave pods -A                # the pods that use most`,
 		Args: cobra.MaximumNArgs(1), Version: version, SilenceUsage: true, SilenceErrors: true,
 		Annotations:       map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl cleave"},
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},

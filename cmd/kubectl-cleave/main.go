@@ -15,10 +15,11 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	source "github.com/cleave-cri/cleave/internal/lib/version"
 )
 
-// version is set by the build (-ldflags "-X main.version=...").
-var version = "unknown"
+// version can be overridden by the build (-ldflags "-X main.version=...").
+var version = source.Release
 
 func main() {
 	klog.SetLogger(logr.Discard()) // client-go logs the end of each stream as an error

@@ -68,6 +68,8 @@ spec:
             - {{ printf "--containerd-config=%s" . | quote }}
             {{- end }}
           env: {{- include "cleave.rolloutEnv" . | nindent 12 }}
+            # `kubectl exec POD -- /cleave plan` runs the node's cleave.
+            - {name: CLEAVE_FORWARD_TO_NODE, value: "true"}
           terminationMessagePolicy: FallbackToLogsOnError
           # It has the program in memory while it copies that to the node.
           resources: {{- include "cleave.resources" (dict "given" $requests "memory" 128 "storage" 16) | nindent 12 }}

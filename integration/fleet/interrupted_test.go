@@ -58,6 +58,11 @@ func TestInterrupted(t *testing.T) {
 		r.rolledOut(t)
 	})
 	part(t, "an uninstall by hand", func(t *testing.T) {
+		r.apply(t, "{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: all}, spec: {minAvailable: 100%, selector: {matchLabels: {app: web}}}}")
+		r.kubectl(t, "wait --for=jsonpath={.status.currentHealthy}=1 --timeout=2m poddisruptionbudget/all")
+		contains(t, n.sh(t, "if cleave uninstall --yes --restart-pods 2>&1; then false; fi\n"+kubeletUsesCleave), "default/web-", "disruption budget refuses")
+		contains(t, n.sh(t, "cleave uninstall --restart-pods --ignore-budgets"), "these pods are restarted")
+		r.kubectl(t, "delete poddisruptionbudget all")
 		contains(t, n.sh(t, "cleave uninstall --yes --restart-pods"), "these pods are restarted", "default/agent-")
 		n.until(t, "the chart has installed it again", kubeletUsesCleave)
 		r.kubectl(t, "delete pods -l app=web") // so that one uses the split snapshotter again

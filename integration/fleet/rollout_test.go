@@ -64,6 +64,14 @@ func TestRollout(t *testing.T) {
 	})
 	r.writer(t)
 	part(t, "kubectl cleave", r.testPlugin)
+	part(t, "commands in the pod reach the node's cleave", func(t *testing.T) {
+		in := "exec -n cleave " + r.pod(t, r.good).Name + " -- /cleave "
+		if said := r.kubectl(t, in+"status --all"); !strings.Contains(said, "default/writer") || strings.Contains(said, "No cleave is running") {
+			t.Errorf("the status is not that of the node's cleave:\n%s", said)
+		}
+		r.kubectl(t, in+"plan")
+		contains(t, r.do(t, "sh", "-c", "! kubectl "+in+"explain 'no/$HOME' 2>&1"), "$HOME", "exit code 1")
+	})
 	part(t, "an upgrade under load loses no call and restarts no pod", r.testUpgrade(func(t *testing.T) { t.Helper(); helm(t, "1.1.0", "rollout.leases=2") }))
 	part(t, "a reboot needs no API server", func(t *testing.T) {
 		c.setAPIServer(t, false)

@@ -83,6 +83,7 @@ func (c *cluster) testLeases(t *testing.T) {
 			t.Errorf("after a failure %s waits for %q", node, why)
 		}
 	}
+	must(t, l.GiveBack(t.Context(), holders[1], quiet)) // a failure stays
 	all, err := l.List(t.Context())
 	must(t, err)
 	if all = slices.DeleteFunc(all, func(l lease.Lease) bool { return l.Node == "" }); len(all) != 1 {
@@ -108,6 +109,10 @@ func (c *cluster) testLeases(t *testing.T) {
 	must(t, err)
 	if why := waitsFor(t.Context(), lost, "new"); !strings.Contains(why, "silent failed: it has not finished") {
 		t.Errorf("beside a node that never came back: %q", why)
+	}
+	must(t, lost.GiveBack(t.Context(), "silent", quiet))
+	if why := waitsFor(t.Context(), lost, "new"); why != "" {
+		t.Errorf("after it has given back its lease: %q", why)
 	}
 
 	// A node that is deleted frees its lease, but not the third in a row.

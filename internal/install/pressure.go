@@ -68,14 +68,28 @@ func (i *Installer) mayRestart(ctx context.Context, e effect) (notes []string, _
 	return notes, ctx.Err()
 }
 
-// CheckRoom returns an error if a disk would be short after copies of so many bytes to some paths.
-// A disk that gets no file does not count, nor does one that is not found.
-func (i *Installer) CheckRoom(ctx context.Context, copies map[string]int64, firstInstall bool) error {
-	short := i.shortAfter(ctx, effect{startsCleave: firstInstall, copies: copies})
+// Copies are files of cleave that are about to be written.
+type Copies struct {
+	// Bytes has their sizes by path.
+	Bytes map[string]int64
+	// First says that the node has no cleave yet, Rollback that it goes back to the program that it had before.
+	First, Rollback bool
+}
+
+// CheckRoom returns an error if a disk would be short after the copies. A disk that gets no file does not count, nor does
+// one that is not found.
+func (i *Installer) CheckRoom(ctx context.Context, c Copies) error {
+	short := c.preventedBy(i.shortAfter(ctx, effect{startsCleave: c.First, copies: c.Bytes}))
 	if len(short) == 0 {
 		return nil
 	}
 	return fmt.Errorf("cleave's files would cause DiskPressure, or add to it: %s.\nTo go on, %s", short.Reasons(), short.Remedy())
+}
+
+// preventedBy picks the shortages that the copies have to wait for. A rollback does not wait for one that is there already,
+// which may be the fault of the program that it replaces, as long as it leaves the pods most of what is free.
+func (c Copies) preventedBy(short admission.Pressure) admission.Pressure {
+	return slices.DeleteFunc(short, func(s admission.Shortage) bool { return c.Rollback && s.Missing > s.Cost && s.Available > 2*s.Cost })
 }
 
 // shortAfter lists the disks that a change writes to and leaves short.

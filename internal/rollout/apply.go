@@ -35,7 +35,7 @@ type node interface {
 	mayInstall(ctx context.Context, cfg config.Config, flags []string, programBytes int) error
 	mayUninstall(ctx context.Context, keepSnapshotter bool) error
 	// mayCopy returns why the node has no room for another program.
-	mayCopy(ctx context.Context, cfg config.Config, programBytes int) error
+	mayCopy(ctx context.Context, cfg config.Config, programBytes int, rollback bool) error
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
 	mend(ctx context.Context, flags []string, despiteBypass bool) error
 	// drain cordons the node and evicts the pods on the split snapshotter, or says which are in the way.
@@ -208,7 +208,7 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 		}
 		// The pod has checked that before it waited for a lease, which can take hours.
 		if program := c.to[systemd.Executable]; err == nil && !bytes.Equal(program, c.from[systemd.Executable]) {
-			err = block(c.node.mayCopy(ctx, cfg, len(program)))
+			err = block(c.node.mayCopy(ctx, cfg, len(program), c.to.isRollback(c.dir)))
 		}
 		if err != nil {
 			return err
@@ -349,6 +349,7 @@ func (c change) upgradeProgram(ctx context.Context) (version, error) {
 	if err := c.upgrade(ctx, between); err != nil {
 		return nil, c.goBack(ctx, handover, err)
 	}
+	c.notePrevious()
 	return between, between.write(filepath.Join(c.dir, current))
 }
 
@@ -417,11 +418,19 @@ func (c change) upgrade(ctx context.Context, v version) error {
 
 // keep makes the new version the one that the next change starts from.
 func (c change) keep() error {
+	c.notePrevious()
 	kept := filepath.Join(c.dir, current)
 	if err := drop(kept); err != nil {
 		return err
 	}
 	return os.Rename(filepath.Join(c.dir, next), kept)
+}
+
+// notePrevious remembers the program that a rollback would go to.
+func (c change) notePrevious() {
+	if c.from != nil && !bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable]) {
+		_ = c.mark(previousFile, c.from.programSum(), true) //nolint:errcheck // a rollback then needs room, as any other change
+	}
 }
 
 // put replaces the files of an installed cleave.

@@ -53,6 +53,8 @@ type attempt struct {
 	Began bool `json:"began,omitempty"`
 	// Outcome is a sentence about the end.
 	Outcome string `json:"outcome,omitempty"`
+	// Charged says that it is blocked after it may have charged disruption budgets.
+	Charged bool `json:"charged,omitempty"`
 	// Reported says that the node's lease has the outcome.
 	Reported bool `json:"reported,omitempty"`
 }
@@ -64,7 +66,7 @@ func (a attempt) mends() bool { return strings.HasSuffix(a.Of, mendMark) }
 func (a *attempt) end(outcome string, err error) {
 	if a.State, a.Outcome = done, outcome; err != nil {
 		u, _ := errors.AsType[unchanged](err)
-		a.State, a.Outcome = cmp.Or(u.state, failed), err.Error()
+		a.State, a.Outcome, a.Charged = cmp.Or(u.state, failed), err.Error(), errors.Is(err, errNotTogether)
 	}
 }
 

@@ -45,6 +45,8 @@ const (
 	repairFile = "repair"
 	// evictedFile has [attempt.Of] of a change that has evicted pods, and is blocked all the same.
 	evictedFile = "evicted"
+	// previousFile has the checksum of the program that the node had before the current one.
+	previousFile = "previous"
 )
 
 // format is the version of attemptFile and specFile.
@@ -125,6 +127,14 @@ func (v version) sum() string {
 		h.Write(v[path])
 	}
 	return hex.EncodeToString(h.Sum(nil))
+}
+
+func (v version) programSum() string { return fmt.Sprintf("%x", sha256.Sum256(v[systemd.Executable])) }
+
+// isRollback reports whether the node had this version's program before its current one.
+func (v version) isRollback(dir string) bool {
+	previous, err := os.ReadFile(filepath.Join(dir, previousFile))
+	return err == nil && string(previous) == v.programSum()
 }
 
 const programMode fs.FileMode = 0o755

@@ -151,12 +151,12 @@ func (h *host) mayInstall(ctx context.Context, cfg config.Config, flags []string
 	return in.CheckInstall(ctx, o, int64(programBytes))
 }
 
-func (h *host) mayCopy(ctx context.Context, cfg config.Config, programBytes int) error {
+func (h *host) mayCopy(ctx context.Context, cfg config.Config, programBytes int, rollback bool) error {
 	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
 	if err != nil {
 		return err
 	}
-	return in.CheckRoom(ctx, map[string]int64{systemd.Executable: int64(programBytes)}, !h.installed())
+	return in.CheckRoom(ctx, nodeinstall.Copies{Bytes: map[string]int64{systemd.Executable: int64(programBytes)}, First: !h.installed(), Rollback: rollback})
 }
 
 func (h *host) mayUninstall(ctx context.Context, keepSnapshotter bool) error {

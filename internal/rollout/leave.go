@@ -67,7 +67,7 @@ func hasToLeave(dir string) bool {
 
 // leave returns when the node has no cleave from the chart. The wanted version has to be an uninstall.
 func (p pod) leave(ctx context.Context) error {
-	a, err := p.settle(ctx) // of an earlier pod
+	a, err := p.takeOver(ctx)
 	if err == nil && hasVersion(p.dir, current) {
 		a, err = p.reconcile(ctx, false)
 	}
@@ -81,13 +81,9 @@ func (p pod) leave(ctx context.Context) error {
 		}
 		a, err = p.retry(ctx, attempt{}, s)
 	}
-	// An earlier pod has ended while it waited for a lease, or just as it got one. That of a failure stays.
-	if err == nil && hasVersion(p.dir, next) && a.State != failed {
-		err = p.leases.Finish(ctx, p.node, "", p.waiting(ctx))
-	}
 	if err != nil {
 		return err
 	}
 	p.report(ctx, gateway.Rollout{State: gateway.Done, Message: "the node runs without the proxy"})
-	return drop(filepath.Join(p.dir, next))
+	return nil
 }

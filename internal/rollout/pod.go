@@ -22,12 +22,15 @@ const (
 	checkEvery, checkAgain = 30 * time.Second, 10 * time.Second
 	// The pause before another attempt doubles from firstPause. Mending restarts the kubelet, so its pause gets longer.
 	firstPause, longestBlockedPause, longestMendPause = 30 * time.Second, 5 * time.Minute, 2 * time.Hour
+	// longestChargedPause leaves a budget to others, since each attempt takes a disruption from it for two minutes.
+	longestChargedPause = 30 * time.Minute
 )
 
 // leases limit how many nodes change at once.
 type leases interface {
 	Take(ctx context.Context, node string, tell func(why error)) error
 	Finish(ctx context.Context, node, failed string, tell func(why error)) error
+	GiveBack(ctx context.Context, node string, tell func(why error)) error
 	Holds(ctx context.Context, node string) (bool, error)
 }
 
@@ -40,7 +43,7 @@ type pod struct {
 	sum       string
 	uninstall bool
 	// room returns why the program must not be copied to the node.
-	room func(ctx context.Context, configuration []byte) error
+	room func(ctx context.Context, configuration []byte, rollback bool) error
 	// change has the node run [Apply], or joins one that is running, and returns at its end.
 	change func(ctx context.Context) error
 	// check returns why cleave is not active on the node. It is nil in an uninstall.
@@ -94,6 +97,8 @@ func (p pod) stay(ctx context.Context) error {
 func (p pod) stateAfter(ctx context.Context, a attempt) (s gateway.Rollout, longest time.Duration) {
 	s = a.state()
 	switch {
+	case s.State == gateway.Blocked && a.Charged:
+		return s, longestChargedPause
 	case s.State == gateway.Blocked:
 		return s, longestBlockedPause
 	case p.check == nil || s.State != gateway.Done && s.State != gateway.Undone:
@@ -124,7 +129,7 @@ func (p pod) retry(ctx context.Context, last attempt, s gateway.Rollout) (attemp
 
 // reconcile makes an attempt at the wanted version if one is due, or to mend the node, and returns the last one.
 func (p pod) reconcile(ctx context.Context, mend bool) (attempt, error) {
-	a, err := p.settle(ctx) // of an earlier pod
+	a, err := p.takeOver(ctx)
 	if err != nil || !mend && (a.Of == p.sum+mendMark || a.Of == p.sum && (a.State == done || a.State == failed)) {
 		return a, err
 	}
@@ -170,15 +175,29 @@ func (p pod) stage(ctx context.Context) error {
 		err = drop(staged)
 	}
 	if err == nil && !wanted.linkProgram(filepath.Join(p.dir, current), staged) {
-		err = p.room(ctx, wanted[config.DefaultPath])
+		err = p.room(ctx, wanted[config.DefaultPath], wanted.isRollback(p.dir))
 	}
 	if err == nil {
 		err = wanted.write(staged)
 	}
 	if err != nil {
+		_ = drop(staged) //nolint:errcheck // the next attempt drops it too
 		return fmt.Errorf("copy cleave to the node: %w", err)
 	}
 	return nil
+}
+
+// takeOver ends what an earlier pod has begun, and returns the last attempt.
+func (p pod) takeOver(ctx context.Context) (attempt, error) {
+	a, err := p.settle(ctx)
+	if err != nil || !hasVersion(p.dir, next) {
+		return a, err
+	}
+	// That pod has ended while it waited for a lease, or just as it got one.
+	if err := p.leases.GiveBack(ctx, p.node, p.waiting(ctx)); err != nil {
+		return a, err
+	}
+	return a, drop(filepath.Join(p.dir, next))
 }
 
 // settle waits for the end of the last attempt, and reports it to the lease once.

@@ -25,10 +25,7 @@ const (
 	namedPods = 20
 )
 
-var (
-	errBudget        = errors.New("its disruption budget refuses")
-	errEvictedBefore = errors.New("an earlier attempt has evicted pods and could not finish")
-)
+var errEvictedBefore = errors.New("an earlier attempt has evicted pods and could not finish")
 
 // alwaysRestarted are the pods that no drain can take from a node: static ones, and the chart's own.
 func alwaysRestarted(p nodeinstall.Pod) bool {
@@ -73,7 +70,7 @@ func planReplacement(ctx context.Context, api *kube.Client, pods []nodeinstall.P
 			continue
 		}
 		switch spec, err := mayReplace(ctx, api, p); {
-		case inTurn && errors.Is(err, errBudget) && staysOnNode(spec):
+		case inTurn && errors.Is(err, nodeinstall.ErrBudget) && staysOnNode(spec):
 			r.restarted = append(r.restarted, p)
 		case err != nil:
 			r.refused = append(r.refused, fmt.Sprintf("%s (%v)", p, err))
@@ -107,10 +104,10 @@ func mayReplace(ctx context.Context, api *kube.Client, p nodeinstall.Pod) (*kube
 	return spec, orBudget(api.MayEvictPod(ctx, p.Namespace, p.Name, p.UID, graceOf(spec)))
 }
 
-// orBudget is the error of an eviction, or errBudget if a later one may succeed.
+// orBudget is the error of an eviction, or nodeinstall.ErrBudget if a later one may succeed.
 func orBudget(err error) error {
 	if apierrors.IsTooManyRequests(err) {
-		return errBudget
+		return nodeinstall.ErrBudget
 	}
 	return err
 }

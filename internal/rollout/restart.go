@@ -21,6 +21,8 @@ const (
 	restartWithin = 5 * time.Minute
 )
 
+var errNotTogether = errors.New("can't be restarted together with the node's other pods")
+
 // restarter is the part of [nodeinstall.Installer] that lists pods and restarts them in place.
 type restarter interface {
 	Pods(ctx context.Context) (pods []nodeinstall.Pod, others []string, _ error)
@@ -40,7 +42,7 @@ func reserve(ctx context.Context, api *kube.Client, p nodeinstall.Pod) error {
 func reserveAll(ctx context.Context, api *kube.Client, pods []nodeinstall.Pod) error {
 	for _, p := range slices.DeleteFunc(slices.Clone(pods), alwaysRestarted) {
 		if err := reserve(ctx, api, p); err != nil {
-			return fmt.Errorf("pod %s can't be restarted together with the node's other pods: %w. If that lasts, relax its budget or remove it from the node", p, err)
+			return fmt.Errorf("pod %s %w: %w. If that lasts, relax its budget or remove it from the node", p, errNotTogether, err)
 		}
 	}
 	return nil
@@ -77,7 +79,7 @@ func (h *host) vacate(ctx context.Context, in restarter, api *kube.Client, plan 
 	}
 	if time.Since(reserved) > reservationFresh {
 		err := reserveAll(ctx, api, plan.restarted)
-		if errors.Is(err, errBudget) && wait.For(ctx, reservationLasts, nil) { // the first ones may be in the way
+		if errors.Is(err, nodeinstall.ErrBudget) && wait.For(ctx, reservationLasts, nil) { // the first ones may be in the way
 			err = reserveAll(ctx, api, plan.restarted)
 		}
 		if err != nil {
@@ -106,7 +108,7 @@ func (h *host) restartInTurn(ctx context.Context, in restarter, api *kube.Client
 			switch err := reserve(ctx, api, p); {
 			case err == nil:
 				allowed = append(allowed, p)
-			case errors.Is(err, errBudget) && time.Now().Before(deadline):
+			case errors.Is(err, nodeinstall.ErrBudget) && time.Now().Before(deadline):
 				waiting = append(waiting, p)
 			default:
 				left = append(left, fmt.Sprintf("%s (%v)", p, err))

@@ -97,8 +97,8 @@ func TestVacate(t *testing.T) {
 		want    error
 	}{
 		{name: "the budget allows both", cluster: fakeCluster{allowed: 2}},
-		{name: "it allows one", cluster: fakeCluster{allowed: 1}, want: errBudget},
-		{name: "it allows none", want: errBudget},
+		{name: "it allows one", cluster: fakeCluster{allowed: 1}, want: nodeinstall.ErrBudget},
+		{name: "it allows none", want: nodeinstall.ErrBudget},
 		{name: "the reservations are about to expire", cluster: fakeCluster{allowed: 2, webStops: 110 * time.Second}},
 		{name: "they have expired", cluster: fakeCluster{allowed: 2, webStops: 5 * time.Minute}},
 		{name: "etcd lacks a member", cluster: fakeCluster{allowed: 2, etcd: down}, want: down},

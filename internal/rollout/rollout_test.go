@@ -39,7 +39,7 @@ type fake struct {
 	replaced int
 	// pressure is found before a change, latePressure only by its install.
 	pressure, latePressure error
-	// noRoom is found before the pod copies the program, noRoomLater once the node has a lease.
+	// noRoom is found before the pod copies the program, noRoomLater once the node has a lease. Neither keeps a rollback waiting.
 	noRoom, noRoomLater error
 	// lastPodStays says that a drain evicts all pods but one.
 	lastPodStays bool
@@ -75,8 +75,18 @@ func (f *fake) upgrade(ctx context.Context, _ bool) error    { return f.works(ct
 func (f *fake) finish(context.Context, bool) (string, error) { return "", nil }
 
 func (f *fake) mayInstall(context.Context, config.Config, []string, int) error { return f.pressure }
-func (f *fake) mayCopy(context.Context, config.Config, int) error              { return f.noRoomLater }
 func (f *fake) mayUninstall(context.Context, bool) error                       { return f.pressure }
+
+func (f *fake) mayCopy(_ context.Context, _ config.Config, _ int, rollback bool) error {
+	return unless(rollback, f.noRoomLater)
+}
+
+func unless(condition bool, err error) error {
+	if condition {
+		return nil
+	}
+	return err
+}
 
 func (f *fake) install(ctx context.Context, _ []string) error {
 	if f.latePressure != nil {
@@ -142,6 +152,13 @@ func (f *fake) Finish(_ context.Context, _, failed string, _ func(error)) error 
 	return nil
 }
 
+func (f *fake) GiveBack(context.Context, string, func(error)) error {
+	if !f.stopped {
+		f.did = append(f.did, "free")
+	}
+	return nil
+}
+
 // newPod is the container rollout. ctx is that of the unit on the node.
 func (f *fake) newPod(ctx context.Context, program string, w Spec) pod {
 	f.t.Helper()
@@ -153,7 +170,7 @@ func (f *fake) newPod(ctx context.Context, program string, w Spec) pod {
 	return pod{
 		dir: f.dir, node: "n", leases: f, wanted: func() (version, error) { return wanted, nil }, sum: wanted.sum(), uninstall: w.Uninstall,
 		report: func(context.Context, gateway.Rollout) {},
-		room:   func(context.Context, []byte) error { return f.noRoom },
+		room:   func(_ context.Context, _ []byte, rollback bool) error { return unless(rollback, f.noRoom) },
 		change: func(context.Context) error { return change{root: f.root, dir: f.dir, node: f}.run(ctx) },
 	}
 }
@@ -204,6 +221,19 @@ func TestAPodThatStays(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAttemptsThatChargeABudgetAreRare(t *testing.T) {
+	t.Parallel()
+	for why, want := range map[error][2]int{errors.New("no disk"): {60, 80}, errNotTogether: {10, 20}} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake(t)
+			f.refusal = block(why)
+			if did, _ := f.stays("v1", Spec{}, 6*time.Hour); strings.Count(did, "take") < want[0] || strings.Count(did, "take") > want[1] {
+				t.Errorf("%v: %d attempts in 6 h, want %v", why, strings.Count(did, "take"), want)
+			}
+		})
+	}
 }
 
 func TestTheNextBootResumesAChange(t *testing.T) {

@@ -23,8 +23,8 @@ const (
 	// roomUnit is the transient unit that runs [ReportRoom]. The pod waits roomWithin for it.
 	roomUnit   = "cleave-rollout-room.service"
 	roomWithin = time.Minute
-	// configEnv passes it the configuration, in base64.
-	configEnv = "CLEAVE_ROLLOUT_CONFIG"
+	// configEnv passes it the configuration, in base64. rollbackEnv is "true" for [nodeinstall.Copies.Rollback].
+	configEnv, rollbackEnv = "CLEAVE_ROLLOUT_CONFIG", "CLEAVE_ROLLOUT_ROLLBACK"
 	// ownProgram is the file of this process.
 	ownProgram = "/proc/self/exe"
 	// The answers of [ReportRoom].
@@ -46,12 +46,12 @@ func ReportRoom(ctx context.Context, out io.Writer, uninstall bool) error {
 	if err != nil {
 		return err
 	}
-	copies := map[string]int64{Dir: program.Size()}
+	copies := nodeinstall.Copies{Bytes: map[string]int64{Dir: program.Size()}, First: !uninstall && !hasVersion(Dir, current), Rollback: os.Getenv(rollbackEnv) == "true"}
 	if !uninstall {
-		copies[systemd.Executable] = program.Size()
+		copies.Bytes[systemd.Executable] = program.Size()
 	}
 	answer := hasRoom
-	if short := in.CheckRoom(ctx, copies, !uninstall && !hasVersion(Dir, current)); short != nil {
+	if short := in.CheckRoom(ctx, copies); short != nil {
 		answer = noRoom + short.Error()
 	}
 	_, err = fmt.Fprintln(out, answer)
@@ -60,7 +60,7 @@ func ReportRoom(ctx context.Context, out io.Writer, uninstall bool) error {
 
 // askForRoom has the node run [ReportRoom], since the pod sees neither its disks nor the kubelet's thresholds. systemd gets
 // the program as a file descriptor, so asking takes no space.
-func askForRoom(ctx context.Context, socket string, configuration []byte, uninstall bool, within time.Duration) error {
+func askForRoom(ctx context.Context, socket string, configuration []byte, uninstall, rollback bool, within time.Duration) error {
 	answer, output, err := os.Pipe()
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func askForRoom(ctx context.Context, socket string, configuration []byte, uninst
 	defer answer.Close() //nolint:errcheck // it is only read
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	err = errors.Join(startRoomUnit(ctx, socket, configuration, uninstall, output), output.Close())
+	err = errors.Join(startRoomUnit(ctx, socket, configuration, uninstall, rollback, output), output.Close())
 	switch refused, _ := errors.AsType[godbus.Error](err); {
 	case ctx.Err() != nil:
 		return fmt.Errorf("ask systemd to check the node's free space: %w; see `systemctl status` on the node", ctx.Err())
@@ -98,7 +98,7 @@ func readRoom(output io.Reader) error {
 	return fmt.Errorf("%w: %s printed %q", errUnchecked, roomUnit, text)
 }
 
-func startRoomUnit(ctx context.Context, socket string, configuration []byte, uninstall bool, output *os.File) error {
+func startRoomUnit(ctx context.Context, socket string, configuration []byte, uninstall, rollback bool, output *os.File) error {
 	program, err := os.Open(ownProgram)
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func startRoomUnit(ctx context.Context, socket string, configuration []byte, uni
 			property("StandardInputFileDescriptor", godbus.UnixFD(program.Fd())),
 			property("StandardOutputFileDescriptor", godbus.UnixFD(output.Fd())),
 			property("StandardErrorFileDescriptor", godbus.UnixFD(output.Fd())),
-			property("Environment", []string{configEnv + "=" + base64.StdEncoding.EncodeToString(configuration)}),
+			property("Environment", []string{configEnv + "=" + base64.StdEncoding.EncodeToString(configuration), rollbackEnv + "=" + strconv.FormatBool(rollback)}),
 			// The pod times out first, so that a hang blocks the node.
 			property("RuntimeMaxUSec", uint64((2 * roomWithin).Microseconds())),
 			property("CollectMode", "inactive-or-failed"),

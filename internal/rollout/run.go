@@ -77,8 +77,8 @@ func (o Options) pod(ctx context.Context, out io.Writer, dir, socket string) (po
 	p := pod{
 		dir: dir, node: o.Node, leases: lease.Leases{API: api, Namespace: o.Namespace, Count: o.Leases}, wanted: o.version, sum: wanted.sum(), report: r.report,
 		uninstall: o.Spec.Uninstall,
-		room: func(ctx context.Context, configuration []byte) error {
-			err := askForRoom(ctx, socket, configuration, o.Spec.Uninstall, roomWithin)
+		room: func(ctx context.Context, configuration []byte, rollback bool) error {
+			err := askForRoom(ctx, socket, configuration, o.Spec.Uninstall, rollback, roomWithin)
 			if errors.Is(err, errUnchecked) { // a refusal could last forever, and Apply checks too
 				fmt.Fprintln(out, err)
 				return nil

@@ -73,16 +73,21 @@ func property(name string, value any) dbus.Property {
 func withSystemd(ctx context.Context, socket string, do func(*dbus.Conn) (bool, error)) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	c, err := dbus.NewConnection(func() (*godbus.Conn, error) {
-		conn, err := godbus.Dial("unix:path="+socket, godbus.WithContext(ctx)) // ctx closes it
-		if err != nil {
-			return nil, err
-		}
-		return conn, conn.Auth([]godbus.Auth{godbus.AuthExternal("0")})
-	})
+	c, err := dialSystemd(ctx, socket)
 	if err != nil {
 		return false, err
 	}
 	defer c.Close()
 	return do(c)
+}
+
+// dialSystemd returns a connection that is closed when ctx ends.
+func dialSystemd(ctx context.Context, socket string) (*dbus.Conn, error) {
+	return dbus.NewConnection(func() (*godbus.Conn, error) {
+		conn, err := godbus.Dial("unix:path="+socket, godbus.WithContext(ctx))
+		if err != nil {
+			return nil, err
+		}
+		return conn, conn.Auth([]godbus.Auth{godbus.AuthExternal("0")})
+	})
 }

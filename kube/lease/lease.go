@@ -242,6 +242,18 @@ func (l Leases) Finish(ctx context.Context, node, failed string, tell func(why e
 	})
 }
 
+// GiveBack frees a lease that a node has taken and not used. One with a recorded failure stays. It retries until ctx ends.
+func (l Leases) GiveBack(ctx context.Context, node string, tell func(why error)) error {
+	return retry(ctx, tell, func() error {
+		all, err := l.List(ctx)
+		i := slices.IndexFunc(all, func(l Lease) bool { return l.Node == node && l.object.Annotations[failedKey] == "" })
+		if i < 0 {
+			return err
+		}
+		return l.Free(ctx, all[i])
+	})
+}
+
 func retry(ctx context.Context, tell func(why error), try func() error) error {
 	for began, said := time.Now(), ""; ; {
 		err := try()

@@ -27,7 +27,7 @@ var initScript string
 
 // packages are installed in addition to the essential ones, such as dpkg and bash.
 func packages() []string {
-	return []string{"systemd-sysv", "dbus", "runc", "iproute2", "iptables", "containernetworking-plugins", "sudo", "mount", "procps"}
+	return []string{"systemd-sysv", "dbus", "runc", "iproute2", "iptables", "containernetworking-plugins", "sudo", "mount", "procps", "apt"}
 }
 
 // machineFiles are what every machine gets on top of the packages.

@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/kubectl"
+
+	"github.com/cleave-cri/cleave/internal/lib/version"
 )
 
 // file is an entry of an archive.
@@ -104,6 +106,6 @@ func (r release) chart() error {
 		return err
 	}
 	const about = "cleave/Chart.yaml"
-	files[about] = file{content: []byte(strings.ReplaceAll(string(files[about].content), "ersion: 0.0.0", "ersion: "+r.version))}
+	files[about] = file{content: []byte(strings.ReplaceAll(string(files[about].content), "ersion: "+version.Release, "ersion: "+r.version))}
 	return r.writeArchive(filepath.Join(r.out, "cleave-"+r.version+".tgz"), files)
 }

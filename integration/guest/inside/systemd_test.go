@@ -17,6 +17,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/internal/lib/version"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
@@ -307,16 +308,20 @@ func packaged(t *testing.T) {
 	}
 }
 
-// installPackage installs one of the numbered packages that `make test-systemd-vm` makes.
+// installPackage installs one of the numbered packages that `make test-systemd-vm` makes. apt refuses one that it takes for older.
 func installPackage(t *testing.T, n string) {
 	t.Helper()
-	t.Log(run(t, "dpkg", "--force-confold", "-i", guestnode.PackagesDir+"/"+n+".deb"))
+	t.Log(run(t, "apt-get", "install", "--yes", "-o", "Dpkg::Options::=--force-confold", guestnode.PackagesDir+"/"+n+".deb"))
 }
 
 func runsVersion(t *testing.T, n string) {
 	t.Helper()
-	if status := run(t, "cleave", "status", "--output", "json"); !strings.Contains(status, "guest-"+n) {
-		t.Errorf("the version that answers is not guest-%s:\n%s", n, status)
+	want := "guest-" + n
+	if n == "2" {
+		want = version.Release
+	}
+	if status := run(t, "cleave", "status", "--output", "json"); !strings.Contains(status, `"`+want+`"`) {
+		t.Errorf("the version that answers is not %s:\n%s", want, status)
 	}
 }
 
