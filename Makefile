@@ -1,12 +1,12 @@
 # What a person or CI does with this repository. `make` alone lists it.
-# Suites and benchmarks are rows in integration/suites/table.go; `make suites` lists those.
+# Suites and benchmarks are rows in integration/suites; `make suites` lists those.
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
-.PHONY: help build demo test lint suites test-all docs packages release toolchain deps clean
+.PHONY: help build demo test lint suites test-all release-check docs packages release toolchain deps clean
 
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION ?= $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/lib/version/version.go)
 TOOLCHAIN := go run ./integration/toolchain
 # With `make -n` it prints the commands of a row; the + before it lets it run then.
 SUITES = go run ./integration/suites $(if $(findstring n,$(firstword -$(MAKEFLAGS))),-n)
@@ -18,7 +18,7 @@ endif
 
 help: ## List these targets
 	@echo "Root on Debian with Go, make and ca-certificates is enough; the rest is fetched or built."
-	@sed -n 's/^\([a-zA-Z%-]*\):.*## \(.*\)/\1\t\2/p' $(firstword $(MAKEFILE_LIST)) | while IFS=$$'\t' read -r name what; do printf '  %-12s %s\n' "$${name/\%/NAME}" "$$what"; done
+	@sed -n 's/^\([a-zA-Z%-]*\):.*## \(.*\)/\1\t\2/p' $(firstword $(MAKEFILE_LIST)) | while IFS=$$'\t' read -r name what; do printf '  %-13s %s\n' "$${name/\%/NAME}" "$$what"; done
 
 build: ## Build bin/cleave
 	CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/cleave ./cmd/cleave
@@ -49,6 +49,9 @@ test-%: ## Run one suite, or one part of `make test`
 test-all: ## Run `make test` and all suites in turn, for hours; ONLY=PATTERN and SKIP=PATTERN choose
 	+@$(SUITES) $@
 
+release-check: ## All that has to pass before a release, in about four hours; it goes on where it was stopped
+	+@$(SUITES) $@
+
 bench-%: ## Run one benchmark; bench-report writes docs/performance.md
 	+@$(SUITES) $@
 
@@ -60,13 +63,13 @@ docs: ## Write what is generated: the pages of commands and of metrics, the exam
 	@CLEAVE_WRITE_DOCS=1 go test -trimpath=false -count=1 -run '^Test(Documentation|Released)' ./web ./config ./released ./internal/daemon ./internal/snapshotter ./cmd/cleave
 	@go test -count=1 ./simulate -run '^TestExamplesReadme$$' -update
 
-# A version as deb and rpm take one: from a tag, or 0.0.0 with the commit.
-PACKAGE_VERSION ?= $(shell git describe --tags --match 'v[0-9]*' 2>/dev/null | sed 's/^v//; s/-\([0-9]*\)-g/+\1.g/; s/-/~/' | grep . || echo "0.0.0~$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)")
+# The version as deb and rpm take it: with ~ a release candidate sorts below its release.
+PACKAGE_VERSION ?= $(subst -,~,$(VERSION))
 
 # For what machines, and of which kinds.
 ARCHITECTURES ?= amd64 arm64
 KINDS ?= deb rpm
-# The time of all files in them, so that one commit gives the same bytes twice.
+# The time of all files in them, so that one commit gives the same bytes twice. It is also their revision, which orders builds of one version.
 SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 
 packages: ## deb and rpm for linux/amd64 and arm64, in dist/packages
@@ -78,7 +81,7 @@ packages: ## deb and rpm for linux/amd64 and arm64, in dist/packages
 	for arch in $(ARCHITECTURES); do \
 	  CGO_ENABLED=0 GOOS=linux GOARCH=$$arch go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o dist/packages/$$arch/cleave ./cmd/cleave; \
 	  for kind in $(KINDS); do \
-	    ARCH=$$arch VERSION="$(PACKAGE_VERSION)" "$$nfpm" package --config packaging/nfpm.yaml --packager $$kind --target dist/packages/ >/dev/null; \
+	    ARCH=$$arch VERSION="$(PACKAGE_VERSION)" REVISION=$$(date -u -d @$$SOURCE_DATE_EPOCH +%Y%m%d%H%M%S) "$$nfpm" package --config packaging/nfpm.yaml --packager $$kind --target dist/packages/ >/dev/null; \
 	  done; \
 	done
 	@ls -l $(addprefix dist/packages/*.,$(KINDS))

@@ -25,14 +25,6 @@ import (
 
 func main() {
 	cleanup.Main()
-	if slices.Contains(os.Args[1:], "react") { // a kubelet needs namespaces of its own
-		if inside, status, err := reexecForKubelet(); err != nil || !inside {
-			if err != nil {
-				fmt.Fprintln(os.Stderr, "bench:", err)
-			}
-			os.Exit(status)
-		}
-	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	err := run(ctx, os.Args[1:])
 	stop()
@@ -63,20 +55,14 @@ func run(ctx context.Context, args []string) error {
 		return benchSnapshotter(ctx, *cleave, *scale, parts(*only, "unpack_sequential,unpack_parallel,create,usage,unmount"))
 	case "prune":
 		return benchPrune(ctx, *cleave)
-	case "idle":
-		return benchIdle(ctx, *scale)
 	case "fill":
 		return benchFill(ctx, *cleave, *also, *scale)
 	case "first-answer":
 		return benchFirstAnswer(ctx, *cleave, *scale, parts(*only, "ext4,xfs"))
 	case "large-disk":
 		return benchLargeDisk(ctx, *cleave, parts(*only, "2,20"))
-	case "react":
-		return benchReact(ctx, *cleave, *scale, parts(*only, "kubelet,cleave"))
 	case "page":
 		return writePage("docs/performance.md", flags.Arg(1), flags.Arg(2))
-	case helperWriter:
-		return write(ctx, flags.Arg(1))
 	case helperRelay:
 		return serveTypedRelay(ctx, flags.Arg(1), flags.Arg(2))
 	case helperBytes:
@@ -86,7 +72,7 @@ func run(ctx context.Context, args []string) error {
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, prune, idle, fill, first-answer, large-disk or react")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, prune, fill, first-answer or large-disk")
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/integration/cluster"
-	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -41,14 +40,10 @@ const (
 //	default    cleave without a configuration: the proxy, and containerd's overlayfs
 //	cri, crio  that mode, and the split snapshotter
 //	reclaim    cri with reclaim
-//
-// A kind that ends in released has the last release of cleave.
 type costNode struct {
 	kind, name string
 	*kubeadm.Node
 }
-
-const released = "_released"
 
 // TestBenchNode measures the kubelet, containerd and cleave on nodes that run side by side with the same pods. cleave is
 // installed as the manual says.
@@ -58,15 +53,12 @@ func TestBenchNode(t *testing.T) {
 	}
 	window, err := time.ParseDuration(os.Getenv(costEnv))
 	must(t, err)
-	release, err := bin.Release(t.Context(), t.Output(), bin.Releases()[len(bin.Releases())-1])
-	must(t, err)
 	c := newCostCluster(t)
-	c.release = release
 
 	t.Run("ci", func(t *testing.T) {
 		var all costs
 		// Two cores keep up with two such nodes.
-		for _, pair := range [][]string{{"least", "reclaim"}, {"direct", "default"}, {"reclaim" + released, "default" + released}} {
+		for _, pair := range [][]string{{"least", "reclaim"}, {"direct", "default"}} {
 			t.Run(pair[1], func(t *testing.T) {
 				nodes := c.join(t, defaultStatsPeriod, pair...)
 				c.pullImages(t, nodes)
@@ -80,7 +72,7 @@ func TestBenchNode(t *testing.T) {
 	t.Run("jobs", func(t *testing.T) {
 		var all costs
 		// Two cores keep up with one such node. On an overloaded machine containerd walks less often, and looks cheap.
-		for _, kind := range []string{"direct", "reclaim", "reclaim" + released} {
+		for _, kind := range []string{"direct", "reclaim"} {
 			t.Run(kind, func(t *testing.T) {
 				nodes := c.join(t, defaultStatsPeriod, kind)
 				c.pullImages(t, nodes)
@@ -95,12 +87,12 @@ func TestBenchNode(t *testing.T) {
 		all.report("jobs", costWindows)
 	})
 	t.Run("idle", func(t *testing.T) {
-		nodes := c.join(t, defaultStatsPeriod, "direct", "least", "reclaim", "reclaim"+released, "cri", "crio")
+		nodes := c.join(t, defaultStatsPeriod, "direct", "least", "reclaim", "cri", "crio")
 		c.startPods(t, nodes, fewPods)
 		measureCosts(t, nodes, settle, window, costWindows).report("empty", costWindows)
 	})
 	t.Run("many", func(t *testing.T) {
-		nodes := c.join(t, nil, "least", "reclaim", "reclaim"+released) // containerd's statistics of processor time would take both cores
+		nodes := c.join(t, nil, "least", "reclaim") // containerd's statistics of processor time would take both cores
 		c.startPods(t, nodes, manyPods)
 		all := measureCosts(t, nodes, settle, window, manyWindows)
 		all.report("many_first", 1)
@@ -119,8 +111,8 @@ func TestBenchNode(t *testing.T) {
 
 type costCluster struct {
 	*kubeadm.Cluster
-	// cleave is the program under test, and release the one that it is compared with.
-	cleave, release string
+	// cleave is the program under test.
+	cleave string
 }
 
 func onEach(t *testing.T, nodes []*costNode, do func(*costNode) error) {
@@ -160,22 +152,17 @@ func (c costCluster) join(t *testing.T, prepare func(root string) error, kinds .
 			return err
 		}
 		t.Cleanup(func() { must(t, n.Close(context.WithoutCancel(t.Context()))) })
-		cleave := c.cleave
-		kind, old := strings.CutSuffix(n.kind, released)
-		if old {
-			cleave = c.release
-		}
-		switch kind {
+		switch n.kind {
 		case "direct":
 			return nil
 		case "least":
 			return n.installLeast(t.Context(), t.TempDir())
 		case "default":
-			return n.InstallCleave(t.Context(), cleave, "version: 1\n")
+			return n.InstallCleave(t.Context(), c.cleave, "version: 1\n")
 		case "reclaim":
-			return n.install(t.Context(), cleave, "cri", true)
+			return n.install(t.Context(), c.cleave, "cri", true)
 		}
-		return n.install(t.Context(), cleave, kind, false)
+		return n.install(t.Context(), c.cleave, n.kind, false)
 	})
 	return nodes
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -462,4 +463,10 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.stillRuns(ctx, t, "innocent")
+}
+
+func availableBytes(path string) (uint64, error) {
+	var fs syscall.Statfs_t
+	err := syscall.Statfs(path, &fs)
+	return fs.Bavail * uint64(fs.Bsize), err
 }

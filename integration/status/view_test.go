@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -23,16 +22,11 @@ import (
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/browser"
-	"github.com/cleave-cri/cleave/lab/runtime"
 )
 
 const (
 	// viewEnv is the folder for screenshots, and switches on the tests that need Chromium.
 	viewEnv = "CLEAVE_VIEW"
-	// benchEnv is for how long the cost of the page is measured.
-	benchEnv = "CLEAVE_BENCH_VIEW"
-	// runningEnv is how many pods have a running sandbox then.
-	runningEnv = "CLEAVE_BENCH_RUNNING"
 
 	markup   = `<img src=x onerror=alert(1)>`
 	manyPods = 500
@@ -171,9 +165,8 @@ func TestViewWithReclaim(t *testing.T) {
 	screenshots(t, b, "reclaim")
 }
 
-// addPods adds pods with a volume and a log each, and waits until they are measured. So many have a
-// running sandbox; the others are only the kubelet's folders.
-func (n *fullNode) addPods(t *testing.T, running int) {
+// addPods adds pods with a volume and a log each, and waits until they are measured. They are only the kubelet's folders.
+func (n *fullNode) addPods(t *testing.T) {
 	t.Helper()
 	cfg := n.Cleave.Config().Filesystems
 	for i := range manyPods {
@@ -182,10 +175,6 @@ func (n *fullNode) addPods(t *testing.T, running int) {
 		spec.LogDir = filepath.Join(cfg.Logs, "shop_"+spec.Name+"_"+spec.UID)
 		for _, folder := range []string{filepath.Join(cfg.NodeFS, "pods", spec.UID, "volumes", "kubernetes.io~empty-dir", "data"), filepath.Join(spec.LogDir, "app")} {
 			testnode.Must(t, os.MkdirAll(folder, 0o755), os.WriteFile(filepath.Join(folder, "0.log"), make([]byte, 1+i*512), 0o600))
-		}
-		if i < running {
-			_, err := n.Client.Run(t.Context(), spec)
-			testnode.Must(t, err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*patience) // measuring has a budget
@@ -207,7 +196,7 @@ var allPods = fmt.Sprintf("data.panels[0].disks[0].tiles?.filter(t => t.n?.inclu
 func TestViewOfManyPods(t *testing.T) {
 	b := chromium(t)
 	n := start(t, "node")
-	n.addPods(t, 0)
+	n.addPods(t)
 	n.run(t.Context(), t, markup, "mkdir '/data/<'; fallocate -l 170M '/data/</script>"+markup+"\u202e'"+stay)
 	link, _ := n.view(t)
 	b.Open(link)
@@ -269,60 +258,4 @@ func TestViewOfFiles(t *testing.T) {
 		b.Shows(panel+" .mark.deleted", "")
 		b.Shows(panel+" .legend", "grows")
 	}
-}
-
-// TestBenchView measures what the page costs on a node with 500 pods.
-func TestBenchView(t *testing.T) {
-	long, err := time.ParseDuration(os.Getenv(benchEnv))
-	if err != nil {
-		t.Skip("`make bench-view` runs it")
-	}
-	running, err := strconv.Atoi(os.Getenv(runningEnv))
-	testnode.Must(t, err)
-	usual := func(c *config.Config) { c.Measure = config.Default().Measure } // the lab measures more often
-	b, n := browser.Start(t), startWith(t, usual, "node")
-	n.addPods(t, running)
-	link, server := n.view(t)
-	b.Open(link)
-	b.Until(allPods)
-	s, err := n.Cleave.Status(t.Context())
-	testnode.Must(t, err)
-
-	var paints []float64
-	for range 5 {
-		b.Open("about:blank")
-		wait.For(t.Context(), 11*time.Second, nil) // until the server has nothing cached
-		b.Open(link)
-		const paint = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
-		b.Until(paint)
-		paints = append(paints, browser.Eval[float64](b, paint))
-	}
-	slices.Sort(paints)
-	fmt.Printf("BENCH view.first_paint_ms %.0f ms\nBENCH view.first_paint_worst_ms %.0f ms\n", paints[2], paints[4])
-	fmt.Printf("BENCH view.page_kb %.0f KB\n", browser.Eval[float64](b, "performance.getEntriesByType('navigation')[0].decodedBodySize / 1000"))
-
-	const rounds = 3
-	var agent [2]float64 // closed, open
-	served := -cpuSeconds(t, server.Pid)
-	for i := range 2 * rounds {
-		b.Open([]string{"about:blank", link}[i%2])
-		before := cpuSeconds(t, s.PID)
-		wait.For(t.Context(), long/rounds, nil)
-		agent[i%2] += cpuSeconds(t, s.PID) - before
-	}
-	b.Until("performance.getEntriesByType('resource').length > 0") // it did follow the node
-	share := func(name string, seconds float64) {
-		fmt.Printf("BENCH view.%s_core_percent %.2f %% of one core\n", name, 100*seconds/long.Seconds())
-	}
-	share("agent_closed", agent[0])
-	share("agent_open", agent[1])
-	share("server", served+cpuSeconds(t, server.Pid))
-}
-
-// cpuSeconds is the processor time of a process.
-func cpuSeconds(t *testing.T, pid int) float64 {
-	t.Helper()
-	spent, err := runtime.ProcessorTime(pid)
-	testnode.Must(t, err)
-	return spent.Seconds()
 }

@@ -80,17 +80,19 @@ func guestPackages(ctx context.Context, j *job) error {
 	if err != nil {
 		return err
 	}
-	first := "dist/released"
-	if err := unpack(ctx, j, releases[strings.LastIndex(releases, "\n")+1:], first); err != nil {
+	first, last := "dist/released", releases[strings.LastIndex(releases, "\n")+1:]
+	if err := unpack(ctx, j, last, first); err != nil {
 		fmt.Fprintf(j.errs, "%v\nwithout history all packages are of this checkout\n", err)
 		first = "."
 	}
 	if err := j.each(ctx, "rm -rf dist/guest", "mkdir -p dist/guest"); err != nil {
 		return err
 	}
+	// The first two have the package versions that they are released with.
+	versions := []string{"VERSION=guest-1 PACKAGE_VERSION=0.0.0~" + last, "", "VERSION=guest-3 PACKAGE_VERSION=999"}
 	for i, from := range []string{first, ".", "."} {
 		if err := j.each(ctx,
-			fmt.Sprintf("make -s -C %s packages ARCHITECTURES=%s KINDS=deb VERSION=guest-%d PACKAGE_VERSION=0.0.%[3]d", from, runtime.GOARCH, i+1),
+			fmt.Sprintf("make -s -C %s packages ARCHITECTURES=%s KINDS=deb %s", from, runtime.GOARCH, versions[i]),
 			fmt.Sprintf("find %s/dist/packages -name *.deb -exec mv {} dist/guest/%d.deb ;", from, i+1),
 		); err != nil {
 			return err

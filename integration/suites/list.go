@@ -17,7 +17,7 @@ func (r runner) list() {
 		case isBenchmark(w):
 			group = "BENCHMARK"
 		case len(w.parts) > 0 || r.isPart(w):
-			group = "TEST AND ITS PARTS"
+			group = "TEST, TEST-LONG AND THEIR PARTS"
 		}
 		if group != heading {
 			if heading != "" {
@@ -30,8 +30,8 @@ func (r runner) list() {
 		for _, v := range w.vars {
 			notes = append(notes, v.name+"=")
 		}
-		if w.alias != "" {
-			notes = append(notes, "also `make "+w.alias+"`")
+		for _, alias := range w.aliases {
+			notes = append(notes, "also `make "+alias+"`")
 		}
 		about := w.about
 		if len(notes) > 0 {

@@ -1,4 +1,4 @@
-// Command suites runs the test suites and benchmarks for the Makefile. Each is a row in table.go.
+// Command suites runs the test suites and benchmarks for the Makefile. Each is a row in table.go, suites.go or benchmarks.go.
 //
 //	go run ./integration/suites              list them, with what they need and how long they take
 //	go run ./integration/suites NAME         run one, as `make NAME` does

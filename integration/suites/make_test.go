@@ -58,6 +58,7 @@ func TestReleasedTargets(t *testing.T) {
 		"deps":                     "toolchain deps",
 		"clean":                    "rm -rf bin dist",
 		"lint":                     `golangci-lint run .*\./\.\.\.`,
+		"release-check":            "make test-upgrade #",
 		"summary":                  "suites -n summary",
 		"test":                     `(?s)== lint.*== test-unit.*== test-integration`,
 		"test-unit RESULTS=/r":     `--jsonfile /r/\S+ -- -race`,
@@ -90,25 +91,17 @@ func TestReleasedTargets(t *testing.T) {
 		"test-power-cuts CUTS=2":                                 "CLEAVE_GUEST_CUTS=2 ",
 		"test-each-snapshotter":                                  "CLEAVE_SNAPSHOTTERS=all",
 		"bench":                                                  `-bench \. -benchmem \./\.\.\.`,
-		"bench-report":                                           "(?s)bench-proxy BENCHTIME=1m.*bench-view BENCHTIME=1m.*page dist/bench/now.txt\n",
+		"bench-report":                                           "(?s)bench-proxy BENCHTIME=1m.*bench-snapshotter BENCHTIME=1m.*page dist/bench/now.txt\n",
 		"bench-report BEFORE=abc BENCHES=proxy":                  "(?s)git archive .* abc\n.*CLEAVE=dist/bench/before/bin/cleave bench-proxy.*now.txt dist/bench/before.txt",
-		"bench-report BEFORE=abc BENCHES=kube BENCHTIME=9s":      "-C dist/bench/before bench-kube BENCHTIME=9s",
+		"bench-report BEFORE=abc BENCHES=walk BENCHTIME=9s":      "-C dist/bench/before bench-walk BENCHTIME=9s",
 		"bench-prune CLEAVE=/c":                                  "-cleave /c prune",
 		"bench-proxy CLEAVE=/c":                                  "-cleave /c proxy",
 		"bench-redirect CLEAVE=/c":                               "-cleave /c redirect",
 		"bench-snapshotter CLEAVE=/c":                            "-cleave /c snapshotter",
-		"bench-react REACTSCALE=2":                               "/bin/cleave'? -scale 2 react",
 		"bench-crio BENCHTIME=9s CLEAVE=c":                       "CLEAVE_BENCH_NODE=9s CLEAVE_TEST_BINARY='?/.*/c'? ",
-		"bench-view BENCHTIME=9s RUNNING=7":                      "CLEAVE_BENCH_VIEW=9s CLEAVE_BENCH_RUNNING=7 ",
-		"bench-evict EVICTIONS=7":                                "CLEAVE_BENCH_EVICT=7 ",
 		"bench-incidents INCIDENTS=7 SEED=8 OPTIONS=keep":        "CLEAVE_BENCH_INCIDENTS=7 CLEAVE_BENCH_SEED=8 CLEAVE_BENCH_OPTIONS=keep ",
 		"bench-cluster NODES=7 REST=9s":                          "CLEAVE_BENCH_NODES=7 CLEAVE_BENCH_REST=9s ",
-		"bench-engine":                                           `\./engine \./engine/sim`,
-		"bench-inventory":                                        "BenchmarkBuild",
-		"bench-metrics":                                          "BenchmarkMetrics",
-		"bench-kube":                                             "BenchmarkThousandPods",
 		"bench-walk":                                             "BenchmarkAgainstContainerd",
-		"bench-idle":                                             "integration/bench idle",
 	} {
 		t.Run(typed, func(t *testing.T) {
 			t.Parallel()
@@ -132,7 +125,7 @@ func TestUnknownTarget(t *testing.T) {
 	t.Parallel()
 	for typed, want := range map[string]string{
 		"test-evictor": `no target "test-evictor". Did you mean test-evictors?`,
-		"critest":      "Did you mean test-critest?",
+		"critest":      "Did you mean test-containerd?",
 		"bench-growth": "Did you mean test-growth?",
 		"matirx":       "Did you mean test-matrix?",
 		"nothing-like": "no target \"nothing-like\".\n`make help` lists",
@@ -166,10 +159,10 @@ func TestLists(t *testing.T) {
 // TestRows finds the mistakes in a row that would otherwise show when it is run.
 func TestRows(t *testing.T) {
 	t.Parallel()
-	taken := map[string]bool{"test-all": true, "summary": true}
+	taken := map[string]bool{"test-all": true, "release-check": true, "summary": true}
 	for _, w := range table() {
-		for _, name := range []string{w.name, w.alias} {
-			if _, err := os.Stat(filepath.Join(checkout, name)); name != "" && (taken[name] || err == nil) {
+		for _, name := range append([]string{w.name}, w.aliases...) {
+			if _, err := os.Stat(filepath.Join(checkout, name)); taken[name] || err == nil {
 				t.Errorf("%s is also the name of another target, or of a file, for which make does nothing", name)
 			}
 			taken[name] = true

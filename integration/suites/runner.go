@@ -38,6 +38,8 @@ func (r runner) main(ctx context.Context, args []string) error {
 	switch args[0] {
 	case "summary":
 		return r.lastResults()
+	case "release-check":
+		return r.checkRelease(ctx, releaseChecks())
 	case "test-all":
 		chosen, err = r.all()
 	default:
@@ -64,10 +66,10 @@ func isBenchmark(w row) bool { return strings.HasPrefix(w.name, "bench-") }
 func (r runner) find(name string) (row, error) {
 	var similar []string
 	for _, w := range r.table {
-		if name == w.name || name == w.alias && name != "" {
+		if name == w.name || slices.Contains(w.aliases, name) {
 			return w, nil
 		}
-		if resembles(name, w.name) || w.alias != "" && resembles(name, w.alias) {
+		if resembles(name, w.name) || slices.ContainsFunc(w.aliases, func(alias string) bool { return resembles(name, alias) }) {
 			similar = append(similar, w.name)
 		}
 	}
@@ -83,19 +85,30 @@ func (r runner) isPart(w row) bool {
 	return slices.ContainsFunc(r.table, func(whole row) bool { return slices.Contains(whole.parts, w.name) })
 }
 
-// all is the row of test-all. The patterns ONLY and SKIP choose among the names.
-func (r runner) all() (row, error) {
+// chooser says which names the patterns ONLY and SKIP choose.
+func (r runner) chooser() (func(name string) bool, error) {
 	only, err := regexp.Compile(r.getenv("ONLY"))
 	if err != nil {
-		return row{}, fmt.Errorf("read ONLY: %w", err)
+		return nil, fmt.Errorf("read ONLY: %w", err)
 	}
 	skip, err := regexp.Compile(r.getenv("SKIP"))
 	if err != nil {
-		return row{}, fmt.Errorf("read SKIP: %w", err)
+		return nil, fmt.Errorf("read SKIP: %w", err)
+	}
+	return func(name string) bool {
+		return only.MatchString(name) && (skip.String() == "" || !skip.MatchString(name))
+	}, nil
+}
+
+// all is the row of test-all.
+func (r runner) all() (row, error) {
+	chosen, err := r.chooser()
+	if err != nil {
+		return row{}, err
 	}
 	all := row{name: "test-all", about: "All suites in turn"}
 	for _, w := range r.table {
-		if !isBenchmark(w) && !r.isPart(w) && only.MatchString(w.name) && (skip.String() == "" || !skip.MatchString(w.name)) {
+		if !isBenchmark(w) && !r.isPart(w) && chosen(w.name) {
 			all.parts = append(all.parts, w.name)
 		}
 	}

@@ -51,6 +51,8 @@ func (t *tally) add(other tally) {
 	t.failures = append(t.failures, other.failures...)
 }
 
+func (t tally) onlySkipped() bool { return t.passed == 0 && t.skipped > 0 }
+
 func (t tally) String() string {
 	if t.passed+t.failed+t.skipped == 0 {
 		return ""
@@ -170,7 +172,7 @@ func (o outcome) summarize(w io.Writer) {
 			verdict = "not run"
 		case line.err != nil:
 			verdict = "FAILED"
-		case tests.passed == 0 && tests.skipped > 0:
+		case tests.onlySkipped():
 			verdict = "skipped"
 		}
 		fmt.Fprintf(out, "%s\t%s\t%v\t%v\n", line.row.name, verdict, line.took.Round(time.Second), tests)

@@ -7,10 +7,10 @@ import (
 
 // A row is a suite or a benchmark.
 type row struct {
-	name  string // the target of make
-	alias string // another name for it
-	about string
-	takes string // on two cores, once the peers are built
+	name    string   // the target of make
+	aliases []string // other names for it
+	about   string
+	takes   string // on two cores, once the peers are built
 
 	root     bool     // it needs root; missing packages of the distribution are installed first
 	distro   string   // another set of such packages: "guest", "nspawn", "browser" or "gdu"
@@ -30,7 +30,7 @@ type variable struct {
 }
 
 func table() []row {
-	return slices.Concat(quickTests(), suites(), benchmarks())
+	return slices.Concat(quickTests(), longTests(), suites(), benchmarks())
 }
 
 // containerd is what most tests run against, and more.
@@ -60,17 +60,21 @@ const (
 )
 
 // unitTests are those of all packages but integration. noRace are the packages that run without the race detector.
-func unitTests(name, env, noRace string) step {
+func unitTests(name, env, noRace, timeout string) step {
 	return together{
-		goTest{name: name, env: env, packages: "./...", except: "./integration/... " + noRace, flags: "-timeout 15m -p 3", brief: true},
-		goTest{name: name + "-norace", env: "GOGC=400 CLEAVE_PINNED_INCIDENTS=1 " + env, packages: noRace, flags: "-timeout 15m -p 1", noRace: true, brief: true},
+		goTest{name: name, env: env, packages: "./...", except: "./integration/... " + noRace, flags: "-p 3 -timeout " + timeout, brief: true},
+		goTest{name: name + "-norace", env: "GOGC=400 CLEAVE_PINNED_INCIDENTS=1 " + env, packages: noRace, flags: "-p 1 -timeout " + timeout, noRace: true, brief: true},
 	}
 }
 
 const (
-	// timedTests fail on an overloaded machine, so test-long runs them alone: a gibibyte has to come free within the
+	// timedTests fail on an overloaded machine, so only test-long runs them: a gibibyte has to come free within the
 	// kubelet's wait, and cleave has to hear of a container before that has written its file.
 	timedTests = "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
+	// scenarioTests have a subtest for each scenario of the lab.
+	scenarioTests = "^(TestScenarios|TestRecordsReplay|TestUpWithAKubelet)$"
+	// onlySuites have tests only for their suites; elsewhere they would be linked and skipped.
+	onlySuites = "./integration/fleet ./integration/guest/... ./integration/options"
 	// sharedPrograms has cleave built once for all packages.
 	sharedPrograms = "CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
 )
@@ -87,8 +91,7 @@ func integrationTests(base goTest) step {
 	}
 	var groups together
 	others := group("others", 1, "./integration/...")
-	// These have tests only for their suites; here they would be linked and skipped.
-	others.except = "./integration/fleet ./integration/guest/... ./integration/options"
+	others.except = onlySuites
 	for _, g := range []goTest{
 		group("containerd", 2, "./integration"),
 		group("crio", 2, "./integration/crio"),
@@ -115,7 +118,7 @@ func quickTests() []row {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
 		takes: "5 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
-			unitTests("unit", "CLEAVE_QUICK=1", computing+" "+sequential),
+			unitTests("unit", "CLEAVE_QUICK=1", computing+" "+sequential, "15m"),
 			// The race detector would falsify these.
 			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
 		},
@@ -139,477 +142,54 @@ func quickTests() []row {
 	}}
 }
 
-// suites are the tests that are too long for `make test`. `make test-all` runs them in this order.
-func suites() []row {
-	runs := variable{"RUNS", "10", "how often each case runs"}
+// longTests are `make test-long` and its parts: the packages of `make test`, each once and in full. They run one after the other,
+// since some fail on an overloaded machine.
+func longTests() []row {
+	const others = "./integration ./integration/status ./integration/crio ./integration/lab ./integration/upgrade ./integration/kube " + onlySuites
+	whole := func(name, env, packages string) []step {
+		return []step{goTest{name: name, env: env, packages: packages, flags: "-timeout 90m -parallel 2", brief: true}}
+	}
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
-		takes: "35 min", root: true, peers: append(kubernetes("critest", "helm"), readers()...), diagnose: true,
-		steps: []step{
-			unitTests("long-unit", "", computing),
-			integrationTests(goTest{name: "long"}),
-			goTest{name: "long-timed", env: sharedPrograms, packages: "./integration/crio ./integration/status", flags: "-p 1 -run " + timedTests, brief: true},
-		},
+		takes: "100 min", root: true,
+		parts: []string{"test-unit-long", "test-upgrade", "test-containerd", "test-status", "test-kube", "test-crio", "test-lab", "test-others"},
 	}, {
-		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",
-		takes: "3 min", needs: "git history",
-		steps: []step{goTest{name: "api", env: "CLEAVE_APIDIFF=1", packages: "./released", flags: "-timeout 30m -run ^TestAPIDiff$", noRace: true}},
+		name: "test-unit-long", aliases: []string{"test-snapshotter"},
+		about: "All unit tests; containerd's own tests of a snapshotter with every set of options on ext4, xfs and btrfs",
+		takes: "15 min", root: true, peers: containerd(readers()...), diagnose: true,
+		steps: []step{unitTests("long-unit", "CLEAVE_SUITE=all", computing, "60m")},
 	}, {
 		name: "test-upgrade", about: "A node goes from each release to this checkout and back, by restart and by handover",
 		takes: "4 min", root: true, needs: "git history", peers: containerd(),
 		steps: []step{goTest{name: "upgrade", packages: "./integration/upgrade", flags: "-timeout 30m -parallel 3", noRace: true}},
 	}, {
-		name: "test-critest", about: "All critest specs, direct and through cleave, compared",
-		takes: "5 min", root: true, peers: containerd("critest"),
-		steps: []step{goTest{name: "critest", env: "CLEAVE_CRITEST=full", packages: "./integration", flags: "-timeout 60m -run ^TestCritest"}},
+		name: "test-containerd", aliases: []string{"test-critest", "test-handover"},
+		about: "The proxy and the snapshotter on containerd: all critest specs, direct and through cleave; 10 000 calls across handovers and kills",
+		takes: "20 min", root: true, peers: containerd(append(readers(), "critest")...), diagnose: true,
+		steps: whole("containerd", "CLEAVE_CRITEST=full CLEAVE_HANDOVERS=long", "./integration"),
 	}, {
-		name: "test-handover", about: "10 000 calls across 20 handovers and 20 kills, with a pull of 60 s in flight",
-		takes: "2 min", root: true, peers: containerd(),
-		steps: []step{goTest{name: "handover", env: "CLEAVE_HANDOVERS=long", packages: "./integration", flags: "-timeout 30m -run ^Test(HandoverLosesNothing|KillLosesOnlyWhatIsInFlight)$"}},
-	}, {
-		name: "test-growth", about: "A pod with ten million hard links and 90 000 mounts: at most 100 MiB, all figures right",
-		takes: "25 min", root: true, peers: containerd(),
-		steps: []step{goTest{name: "growth", env: "CLEAVE_GROWTH=long", packages: "./integration", flags: "-timeout 60m -run ^TestAPodWithoutEnd$"}},
+		name: "test-status", about: "The verdict and prune on nodes with a full disk, with a daemon and without, and the history",
+		takes: "10 min", root: true, peers: containerd(), diagnose: true,
+		steps: whole("status", "CLEAVE_STATUS=long", "./integration/status"),
 	}, {
 		name: "test-kube", about: "What cleave asks of a real API server, with the server away for a minute",
-		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"},
+		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
 		steps: []step{goTest{name: "kube", env: "CLEAVE_KUBE=long", packages: "./integration/kube", flags: "-timeout 20m -parallel 4"}},
 	}, {
-		name: "test-status", about: "The first lines of `cleave status` on ten nodes with a full disk, with a daemon and without, and the history",
-		takes: "3 min", root: true,
-		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m"}},
-	}, {
-		name: "test-runtimes", about: "containerd 1.7: answers, prune, reclaim and an eviction. 1.6 and a bare CRI: what they lack is said, and nothing is evicted",
-		takes: "4 min", root: true, peers: containerd("containerd-1.7", "shim-1.7"),
-		steps: []step{
-			goTest{name: "only-cri", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-run ^TestOnlyCRI$"},
-			goTest{
-				name: "containerd-1.7", env: "CLEAVE_OLDER_CONTAINERD=1.7", packages: "./integration/status",
-				flags: "-timeout 30m -run ^Test(Containerd17|EvictionNeedsTheStore|WithoutDaemon|PruneDeletesWhatIsAllowed|PruneLooksAgain)$",
-			},
-			goTest{name: "reclaim-1.7", env: "CLEAVE_OLDER_CONTAINERD=1.7", packages: "./integration/reclaim", flags: "-run ^Test(Suite|FactsOfTheStore|DeadPodsAndTheirLogs)$/overlayfs"},
-			goTest{name: "containerd-1.6", env: "CLEAVE_OLDER_CONTAINERD=1.6", packages: "./integration/status", flags: "-timeout 30m -run ^Test(Containerd16|EvictionNeedsTheStore)$"},
-		},
-	}, {
-		name: "test-fills", about: "Random writers fill the disks of random layouts: only the writer is named, the sum matches df, and a prune harms nothing",
-		takes: "15 min", root: true, peers: containerd(),
-		vars:  []variable{{"SEEDS", "200", "how many; 1@57 is seed 57 alone"}},
-		steps: []step{goTest{name: "fills", env: "CLEAVE_FILLS=${SEEDS}", packages: "./integration/status", flags: "-timeout 90m -parallel 6 -run ^TestFills$", noRace: true}},
-	}, {
-		name: "test-prunes", about: "Prunes, half of them killed or interrupted, while a real kubelet starts pods and images are pulled",
-		takes: "4 min", root: true, peers: kubernetes(),
-		vars:  []variable{{"PRUNES", "100", "how many, half of them beside a daemon; 100@7 has another seed"}},
-		steps: []step{goTest{name: "prunes", env: "CLEAVE_PRUNES=${PRUNES}", packages: "./integration/crio", flags: "-timeout 60m -run ^TestPrunes$", noRace: true}},
-	}, {
-		name: "test-options", about: "What docs/options.md describes, on and off, with a real kubelet",
-		takes: "25 min", root: true, needs: "12 GiB", build: true,
-		steps: []step{goTest{name: "options", env: "CLEAVE_OPTIONS=${CURDIR}/bin/cleave", packages: "./integration/options", flags: "-timeout 90m", noRace: true}},
-	}, {
-		name: "test-view", about: "The page in Chromium, live and as files; screenshots in dist/view",
-		takes: "3 min", root: true, distro: "browser", build: true,
-		prepare: command("mkdir -p dist/view"),
-		steps:   []step{goTest{name: "view", env: "CLEAVE_VIEW=${CURDIR}/dist/view", packages: "./integration/status", flags: "-timeout 30m -run ^TestView"}},
-	}, {
 		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, whom the kubelet evicts, held pods",
-		takes: "25 min", root: true, peers: kubernetes(),
-		steps: []step{goTest{name: "crio", env: "CLEAVE_CRIO=long", packages: "./integration/crio", flags: "-timeout 60m"}},
+		takes: "25 min", root: true, peers: kubernetes(), diagnose: true,
+		steps: whole("crio", "CLEAVE_CRIO=long", "./integration/crio"),
 	}, {
-		name: "test-evictors", about: "A disk is filled in nine ways: the kubelet or cleave evicts the writer, and no other (KSS-24)",
-		takes: "2 h", root: true, peers: kubernetes(),
-		vars:  []variable{runs, {"WAYS", ".*", "a pattern for 'MODE, LAYOUT, by EVICTOR, N MiB a second' with _ for each space, such as '^cri,_separate'"}},
-		steps: []step{goTest{name: "evictors", env: "CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
-	}, {
-		name: "test-restarts", about: "cleave is restarted, killed and handed over on a full disk: no bystander is evicted",
-		takes: "35 min", root: true, peers: containerd(),
-		vars:  []variable{runs},
-		steps: []step{goTest{name: "restarts", packages: "./integration/lab", flags: "-timeout 120m -count=${RUNS} -parallel 3 -run ^Test.*After(A)?Restarts?$"}},
-	}, {
-		name: "test-lab", alias: "lab-all", about: "All scenarios of docs/lab on real nodes, compared with the simulator",
-		takes: "15 min", root: true, peers: kubernetes(),
-		vars:  []variable{{"SCENARIOS", ".*", "a pattern for their names"}},
-		steps: []step{goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -parallel 2 -run ^(TestScenarios|TestRecordsReplay|TestUpWithAKubelet)$/${SCENARIOS}"}},
-	}, {
-		name: "test-snapshotter", about: "containerd's own tests of a snapshotter, with every set of options on ext4, xfs and btrfs",
-		takes: "6 min", root: true,
-		steps: []step{goTest{name: "suite", env: "CLEAVE_SUITE=all", packages: "./snapshot/split", flags: "-timeout 60m -run ^TestSuite$", brief: true}},
-	}, {
-		name: "test-torture-snapshotter", alias: "torture-snapshotter", about: "The snapshotter crashes under a real containerd, at every fault point and at any moment",
-		takes: "15 min", root: true, peers: containerd(),
-		vars:  []variable{{"CRASHES", "320", "how many; CLEAVE_TORTURE_SEED=N repeats a run"}},
-		steps: []step{goTest{name: "torture", env: "CLEAVE_TORTURE=${CRASHES}", packages: "./integration", flags: "-timeout 90m -run ^TestCrashesUnderContainerd$"}},
-	}, {
-		name: "test-torture-reclaim", alias: "torture-reclaim", about: "Deleting random images frees what was promised; reclaim is killed at any moment",
-		takes: "35 min", root: true, peers: containerd("kubelet"),
-		vars: []variable{
-			{"IMAGES", "200", "how many on each filesystem, with each snapshotter"},
-			{"KILLS", "100", "how often the command is killed, and how often the daemon"},
-		},
+		name: "test-lab", aliases: []string{"lab-all"}, about: "All scenarios of docs/lab on real nodes, compared with the simulator; restarts on a full disk",
+		takes: "20 min", root: true, peers: kubernetes(), diagnose: true,
+		vars: []variable{{"SCENARIOS", ".*", "a pattern for their names"}},
 		steps: []step{
-			goTest{name: "reclaim", env: "CLEAVE_RECLAIM_IMAGES=${IMAGES} CLEAVE_RECLAIM_KILLS=${KILLS}", packages: "./integration/reclaim", flags: "-timeout 90m -run ^(TestRandomImages|TestKilledMidPlan)$"},
-			goTest{name: "reclaim-serve", env: "CLEAVE_RECLAIM_SERVES=${KILLS}", packages: "./integration/crio", flags: "-timeout 130m -run ^TestServeIsKilledMidReclaim$"},
+			goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -parallel 2 -run " + scenarioTests + "/${SCENARIOS}"},
+			goTest{name: "lab-others", packages: "./integration/lab", flags: "-timeout 60m -parallel 3 -skip " + scenarioTests, brief: true},
 		},
 	}, {
-		name: "test-oracle-long", alias: "oracle", about: "Our decisions against the kubelet's own code: 200 000 passes",
-		takes: "minutes",
-		vars:  []variable{oracleSeed()},
-		steps: []step{goTest{name: "oracle-long", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 60m", args: "-steps 200000 -seed ${ORACLESEED}"}},
-	}, {
-		name: "test-matrix", alias: "matrix", about: "Five kubelets, five containerds, two modes, by pairs; writes docs/compatibility.md",
-		takes: "20 min", root: true,
-		peers: kubernetes("kubelet-1.34", "kubelet-1.35", "kubelet-1.36", "kubelet-1.38",
-			"containerd-1.7", "shim-1.7", "containerd-2.1", "shim-2.1", "containerd-2.2", "shim-2.2", "containerd-2.3", "shim-2.3"),
-		vars:    []variable{{"CELLS", ".*", "patterns for KUBELET/CONTAINERD/CONFIG/MODE"}},
-		prepare: command("rm -f ${RESULTS}/cells.jsonl"),
-		steps: []step{
-			goTest{name: "matrix", env: "CLEAVE_MATRIX=${RESULTS}/cells.jsonl", packages: "./integration/crio", flags: "-timeout 90m -run ^TestMatrix$/${CELLS}"},
-			command("go run ./integration/matrix ${RESULTS}/cells.jsonl"),
-		},
-	}, {
-		name: "test-fuzz", alias: "fuzz", about: "Each fuzz target in turn",
-		takes: "FUZZTIME each",
-		vars:  []variable{{"FUZZTIME", "20s", "how long each runs"}},
-		steps: []step{function(fuzz)},
-	}, {
-		name: "test-release", about: "`make release` in two clones of the last commit: the same bytes, and a valid signature",
-		takes: "10 min",
-		steps: []step{goTest{name: "release", env: "CLEAVE_RELEASE=1", packages: "./packaging/release", flags: "-timeout 60m -run ^TestSameBytesTwice$", noRace: true}},
-	}, {
-		name: "test-guest", about: "Nodes in a Linux of their own: systemd, cgroup v2, cleave and the kubelet as units",
-		takes: "6 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet)$"}},
-	}, {
-		name: "test-guest-crio", about: "Mode crio in a guest: what the kubelet sees, limits, eviction by the real kubelet",
-		takes: "8 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest-crio", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCRIO$"}},
-	}, {
-		name: "test-guest-cgroup-v2", about: "Owners and evictions on cgroup v2, from the host and from the chart's pod; user namespaces, nested containers",
-		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
-		steps: []step{goTest{name: "guest-cgroup-v2", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCgroupV2$", noRace: true}},
-	}, {
-		name: "test-guest-large", about: "On cgroup v2, cleave counts 200 000 files in each of its forms beside pods with little memory, and none is evicted",
-		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
-		steps: []step{goTest{name: "guest-large", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestLargeTree$", noRace: true}},
-	}, {
-		name: "test-cluster-large", about: "In a cluster by kubeadm, cleave counts two million files in each of its forms beside pods with little memory, and none is evicted",
-		takes: "10 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
-		vars:  []variable{{"FILES", "2000000", "how many, from one to four million"}},
-		steps: []step{goTest{name: "cluster-large", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_FILES=${FILES}", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestLargeNode$", noRace: true}},
-	}, {
-		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
-		takes: "10 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
-		vars: []variable{
-			{"COURSES", "Node|Systemd|Install|Rollback|Reboot|Child", "restarts under a pod; units and package; a node that had no cleave; pods on the snapshotter of a failed install; reboot and upgrade; containerd as another program's child"},
-			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are kubeadm, EKS and k3s"},
-			{"PARTS", "", "a pattern for parts of a course, such as '(by_hand|as_a_package)'"},
-		},
-		prepare: function(guestPackages),
-		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
-	}, {
-		name: "test-cluster-disks", about: "In a cluster by kubeadm, disks fill that the kubelet does not watch, and the host writes",
-		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
-	}, {
-		name: "test-two-disks", about: "In a cluster by kubeadm, a second disk through its whole life, with cleave's three layouts and with a plain mount",
-		takes: "30 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
-		vars: []variable{{"CASES", ".*", "a pattern for the subtests of TestMove and TestDiskLife, such as 'running|losses'"}},
-		steps: []step{goTest{
-			name: "two-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", noRace: true,
-			flags: "-timeout 90m -artifacts -outputdir ${RESULTS} -run ^Test(Move|DiskLife)$/^(${CASES})$",
-		}},
-	}, {
-		name: "test-cluster-first-answer", about: "In a cluster by kubeadm with nothing installed: kubectl cleave and its prune, and cleave on a full node without containerd",
-		takes: "8 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		steps: []step{goTest{name: "cluster-first-answer", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^Test(FirstAnswer|ShortLivedPod)$", noRace: true}},
-	}, {
-		name: "test-cluster-evicted", about: "In a cluster by kubeadm without cleave the kubelets evict pods, and root and their owners ask why; prints the counts",
-		takes: "10 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars: []variable{{"SEED", "1", "draws the pods, the amounts, and which pods are deleted"}, {"CASES", ".*", "a pattern for the incidents, such as 'emptydir|limits'"}},
-		steps: []step{goTest{
-			name: "cluster-evicted", env: "CGO_ENABLED=0 CLEAVE_EVICTED_SEED=${SEED}", packages: "./integration/cluster", noRace: true,
-			flags: "-timeout 1h -artifacts -outputdir ${RESULTS} -run ^TestEvicted$/^(${CASES})$",
-		}},
-	}, {
-		name: "test-cluster-remedies", about: "Pods fail for lack of space while no disk is short, and Docker fills a disk: the verdict says so, and its commands help",
-		takes: "4 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars:  []variable{{"DOCKER", "", "a folder into which dpkg-deb -x has unpacked Debian 13's docker.io and docker-cli; without it Docker is left out"}},
-		steps: []step{goTest{name: "cluster-remedies", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1 CLEAVE_DOCKER=${DOCKER}", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestRemedies$", noRace: true}},
-	}, {
-		name: "test-cluster-writers", about: "In a cluster by kubeadm, a writer fills a disk beside eight bystanders, with cleave and without; prints the counts",
-		takes: "45 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars: []variable{
-			{"RUNS", "5", "how often each case runs at each speed"},
-			{"NODES", "4", "how many play side by side"},
-			{"CASES", "layer|hostpath|image-volume|third-disk|host-unit", "a pattern for where the writer writes"},
-			{"SPEEDS", "fast|slow", "a pattern for its speeds: 16 and 2 MiB a second"},
-			{"SIDES", "with|without", "a pattern for the nodes: with cleave, and without"},
-		},
-		steps: []step{goTest{
-			name: "cluster-writers", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES}", packages: "./integration/cluster", noRace: true,
-			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestWriters$/^(${CASES})$/^(${SIDES})$/^(${SPEEDS})$",
-		}},
-	}, {
-		name: "test-cluster-apps", about: "In a cluster by kubeadm, real programs come near the threshold or cross it, with cleave and without",
-		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
-		vars: []variable{
-			{"FORMS", "proxy,pod", "how cleave runs; pod is the chart with proxy=false"},
-			{"RUNS", "3", "how often each case runs"},
-			{"NODES", "2", "how many pairs of nodes play side by side for each form"},
-			{"CASES", ".*", "a pattern for the cases, such as 'unpack.*'"},
-			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case; bef757a6 needs 125"},
-			{"AGAIN", "", "an absolute path for a FIFO: the cluster stays, and plays each pattern of cases that is written there"},
-		},
-		steps: []step{goTest{
-			name: "cluster-apps", packages: "./integration/cluster", noRace: true,
-			env:   "CLEAVE_CLUSTER_FORMS=${FORMS} CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES} CLEAVE_CLUSTER_CASES=${CASES} CLEAVE_CLUSTER_AGAIN=${AGAIN} CLEAVE_CLUSTER_WARMUP=${WARMUP}",
-			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestApps$",
-		}},
-	}, {
-		name: "test-cluster-requests", about: "In a cluster by kubeadm, real programs are evicted, and after the patches of kubectl cleave requests they are not",
-		takes: "6 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
-		steps: []step{goTest{name: "cluster-requests", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestRequests$", noRace: true}},
-	}, {
-		name: "test-cluster-wait", about: "In a cluster by kubeadm, a pod crosses the threshold just before the kubelet's pass, which has to wait for cleave",
-		takes: "15 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars: []variable{
-			{"COUNT", "20", "how often the case fallocate runs in each variant"},
-			{"VARIANTS", "(cri|crio)-(single|dedicated)", "a pattern for its modes and layouts"},
-			{"NODES", "2", "how many nodes of each variant share these runs"},
-			{"RUNS", "1", "how often each case runs that disturbs a wait"},
-			{"DISTURBED", "cri-single", "a pattern for the modes and layouts of those"},
-			{"CASES", "fallocate.*|memory|kubelet-restart|handover|kill", "a pattern for the cases"},
-			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case; bef757a6 needs 125"},
-			{"AGAIN", "", "an absolute path for a FIFO: the cluster stays, and plays each pattern of cases that is written there"},
-		},
-		steps: []step{goTest{
-			name: "cluster-wait", packages: "./integration/cluster", noRace: true,
-			env: "CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES} CLEAVE_CLUSTER_CASES=${CASES} CLEAVE_CLUSTER_AGAIN=${AGAIN} CLEAVE_CLUSTER_WARMUP=${WARMUP} " +
-				"CLEAVE_CLUSTER_COUNT=${COUNT} CLEAVE_CLUSTER_VARIANTS=${VARIANTS} CLEAVE_CLUSTER_DISTURBED=${DISTURBED}",
-			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestWait$",
-		}},
-	}, {
-		name: "test-cluster-random", about: "Random workloads in a cluster by kubeadm, with cleave and without: none ends worse with cleave twice",
-		takes: "50 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
-		vars: []variable{
-			{"SEED", "1", "the seed of the random scenarios"},
-			{"COUNT", "40", "how many of them there are"},
-			{"CASES", ".*", "a pattern for the scenarios to play, such as old-leak, random-7, random-.* or fixed"},
-			{"NOPROXY", "10", "how many random scenarios, from the first, also run with the chart and proxy=false"},
-			{"LANES", "3", "how many scenarios run at a time, each on three or four nodes"},
-			{"REPEAT", "cleave", "whose worse results are repeated: cleave, all (also the second plain node's), or none (the first fails)"},
-			{"WARMUP", "122", "for how many seconds a new cleave runs before its first scenario; it deletes no image in the first 120"},
-			{"EVIDENCE", "", "a pattern for scenarios that leave evidence whatever their result"},
-		},
-		steps: []step{goTest{
-			name: "cluster-random", packages: "./integration/cluster", noRace: true,
-			env: "CLEAVE_CLUSTER_SEED=${SEED} CLEAVE_CLUSTER_COUNT=${COUNT} CLEAVE_CLUSTER_CASES=${CASES} CLEAVE_CLUSTER_NOPROXY=${NOPROXY} " +
-				"CLEAVE_CLUSTER_NODES=${LANES} CLEAVE_CLUSTER_REPEAT=${REPEAT} CLEAVE_CLUSTER_EVIDENCE=${EVIDENCE} CLEAVE_CLUSTER_WARMUP=${WARMUP}",
-			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestRandom$",
-		}},
-	}, {
-		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
-		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars: []variable{
-			{"RUNS", "3", "how often each case runs"},
-			{"NODES", "6", "how many run side by side with cleave, and how many without; fewer on a busy machine"},
-			{"VERSIONS", "1.34|1.38", "a pattern for the versions of Kubernetes; 1.38 is a release candidate"},
-			{"CASES", ".*", "a pattern for the cases, such as 'job.*'"},
-		},
-		steps: []step{
-			goTest{name: "nspawn", env: "CGO_ENABLED=0 CLEAVE_TEST_NSPAWN=1", packages: "./lab/nspawn", flags: "-count=1", noRace: true},
-			goTest{
-				name: "cluster", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES}", packages: "./integration/cluster", noRace: true,
-				flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestCluster$/^(${VERSIONS})$/^(${CASES})$",
-			},
-		},
-	}, {
-		name: "test-soak", about: "Thousands of pods on split nodes, with kills, handovers and full disks: nothing is lost, left over or leaked",
-		takes: "80 min", root: true, distro: "nspawn", build: true, peers: containerd("etcd"),
-		vars: []variable{
-			{"SEED", "1", "draws the faults of the first node; each further node has the next number"},
-			{"MODES", "cri,crio", "a node for each, side by side"},
-			{"PODS", "3000", "how many on each node, at least 100; every tenth has a new image"},
-			{"CLEAVE", "bin/cleave", "the program that is tested"},
-		},
-		steps: []step{goTest{
-			name: "soak", packages: "./integration/cluster", noRace: true,
-			env:   "CGO_ENABLED=0 CLEAVE_SOAK_PODS=${PODS} CLEAVE_SOAK_SEED=${SEED} CLEAVE_SOAK_MODES=${MODES} CLEAVE_TEST_BINARY=${CLEAVE}",
-			flags: "-timeout 4h -artifacts -outputdir ${RESULTS} -run ^TestSoak$",
-		}},
-	}, {
-		name: "test-e2e-node", about: "Kubernetes' own node tests of disks, evictions, GC and logs; writes docs/compatibility.md",
-		takes: "1 h", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("kubelet", "e2e_node.test"),
-		vars: []variable{
-			{"SETUPS", "crio,cri,crio-evict,cri-evict", "the table's columns; containerd is a node without cleave"},
-			{"SPECS", ".*", "a pattern for the table's rows, such as Eviction"},
-			{"NODES", "12", "how many run side by side; most take about 0.1 of a core"},
-		},
-		steps: []step{goTest{
-			name: "e2e-node", env: "CGO_ENABLED=0 CLEAVE_E2E_NODE=1 CLEAVE_E2E_NODE_SETUPS=${SETUPS} CLEAVE_E2E_NODE_SPECS=${SPECS} CLEAVE_E2E_NODE_NODES=${NODES}",
-			packages: "./integration/e2enode", flags: "-timeout 3h -run ^TestNodes$", noRace: true,
-		}},
-	}, {
-		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
-		takes: "35 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Watching|Rollout|Split|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
-		prepare: function(findHelm),
-		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
-	}, {
-		name: "test-quota-vm", about: "Project quota and hard limits on ext4 and xfs, in guests whose kernel has them",
-		takes: "15 min", root: true, distro: "guest", peers: containerd(),
-		steps: []step{goTest{name: "quota-vm", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 60m -run ^TestQuota(Node)?$"}},
-	}, {
-		name: "test-power-cuts", about: "Power cuts during and after pulls, with the split snapshotter and with overlayfs",
-		takes: "1 h", root: true, distro: "guest", peers: containerd(),
-		vars:  []variable{{"CUTS", "30", "how many; each takes 2 minutes"}},
-		steps: []step{goTest{name: "power-cuts", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_CUTS=${CUTS}", packages: "./integration/guest", flags: "-timeout 120m -run ^TestPowerCuts$"}},
-	}, {
-		name: "test-each-snapshotter", about: "cleave's figures on each of containerd's snapshotters, btrfs and devmapper too",
-		takes: "5 min", root: true, distro: "guest", peers: containerd("containerd-btrfs"),
-		steps: []step{goTest{name: "each-snapshotter", env: "CLEAVE_GUEST=1 CLEAVE_SNAPSHOTTERS=all", packages: "./integration ./integration/guest", flags: "-timeout 60m -run ^Test(EachSnapshotter|ForeignSnapshotter|ThinPool)$"}},
-	}}
-}
-
-// benchmarks print their figures as lines that begin with BENCH.
-func benchmarks() []row {
-	program := variable{"CLEAVE", "bin/cleave", "the program that is measured"}
-	benchTime := variable{"BENCHTIME", "3m", "how long one measurement takes"}
-	const bench = "go run ./integration/bench -cleave ${CLEAVE} "
-	return []row{{
-		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
-		takes: "80 min", root: true, needs: "quiet",
-		vars: []variable{
-			{"BENCHES", "proxy redirect node chart prune react idle walk snapshotter engine inventory kube view", "the sections of the page"},
-			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
-			{benchTime.name, "1m", benchTime.about},
-		},
-		steps: []step{function(benchReport)},
-	}, {
-		name: "bench-go", alias: "bench", about: "All Go benchmarks, with allocations",
-		takes: "minutes",
-		steps: []step{command("go test -run ^$ -bench . -benchmem ./...")},
-	}, {
-		name: "bench-proxy", about: "What the proxy costs: direct and through cleave, interleaved",
-		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
-		steps: []step{command(bench + "proxy")},
-	}, {
-		name: "bench-redirect", about: "How fast 500 MiB of content pass through cleave in containerd's place",
-		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
-		steps: []step{command(bench + "redirect")},
-	}, {
-		name: "bench-node", alias: "bench-crio", about: "What the kubelet, containerd and cleave take of a core, on nodes side by side with cleave, its last release and neither",
-		takes: "65 min", root: true, distro: "nspawn", needs: "16 GiB, git history", build: true, peers: containerd("etcd"),
-		vars: []variable{
-			program, {benchTime.name, "1m", "how long one window takes; many has eight, the others three"},
-			{"LOADS", "ci|jobs|idle|many|away", "a pattern: a pod a second; 20 jobs with 20 000 files each; 30 idle pods; 250 idle pods; no API server"},
-		},
-		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
-	}, {
-		name: "bench-two-disks", about: "Pulls beside a plain mount, a start from a copied image disk beside a pull, and a move of 5 GiB beside cp",
-		takes: "20 min", root: true, distro: "nspawn", needs: "quiet, 16 GiB", peers: containerd("etcd"),
-		vars:  []variable{{"CASES", "pull|copy|move", "a pattern"}},
-		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 60m -run ^TestBenchDisks$/^(${CASES})$"}},
-	}, {
-		name: "bench-chart", about: "What the chart takes of an idle node, with the proxy and without",
-		takes: "14 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars:    []variable{{benchTime.name, "1m", benchTime.about}},
-		prepare: function(findHelm),
-		steps:   []step{benchTest{env: "CLEAVE_FLEET=1 CLEAVE_BENCH_CHART=${BENCHTIME}", packages: "./integration/fleet", flags: "-timeout 60m -run ^TestBenchChart$"}},
-	}, {
-		name: "bench-prune", about: "Room, time and memory of `cleave prune` beside `crictl rmi --prune`, with 300 images",
-		takes: "2 min", root: true, needs: "quiet", build: true, peers: containerd(), vars: []variable{program},
-		steps: []step{command(bench + "prune")},
-	}, {
-		name: "bench-idle", about: "What the usage index takes of a core, with a million inodes",
-		takes: "5 min", root: true,
-		steps: []step{command("go run ./integration/bench idle")},
-	}, {
-		name: "bench-fill", about: "What cleave takes of a core at rest and while the host fills a disk, and how much it slows that writer",
-		takes: "8 min", root: true, build: true, peers: containerd(), vars: []variable{program, {"ALSO", "", "another build, measured at rest beside it"}},
-		steps: []step{command(bench + "-also=${ALSO} fill")},
-	}, {
-		name: "bench-first-answer", about: "How long `cleave status` takes without a daemon, beside du and gdu: 100 pods, 2 million inodes",
-		takes: "20 min", root: true, distro: "gdu", needs: "quiet", build: true, peers: containerd(),
-		vars:  []variable{program, {"FILESYSTEMS", "ext4,xfs", "those of the nodes"}, {"SCALE", "1", "multiplies the inodes"}},
-		steps: []step{command(bench + "-only ${FILESYSTEMS} -scale ${SCALE} first-answer")},
-	}, {
-		name: "bench-large-disk", about: "Memory, reads and the time to a verdict on a cold disk of 2 TB with millions of files, beside du",
-		takes: "35 min", root: true, needs: "12 GiB", build: true, peers: containerd(),
-		vars:  []variable{program, {"MILLIONS", "2,20", "how many files, for each run"}},
-		steps: []step{command(bench + "-only ${MILLIONS} large-disk")},
-	}, {
-		name: "bench-journal", about: "What 1 GiB of the kubelet's journal adds to the time and the memory of the verdict",
-		takes: "6 min", root: true, distro: "nspawn", needs: "quiet", peers: containerd("etcd"),
-		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=7", packages: "./integration/cluster", flags: "-timeout 30m -run ^TestBenchJournal$"}},
-	}, {
-		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk",
-		takes: "minutes", root: true,
-		steps: []step{goBench{packages: "./fsstats/walk", flags: "-bench ^BenchmarkAgainstContainerd$ -benchtime 15x", figures: []figure{
-			{"BenchmarkAgainstContainerd", "containerd-ns/inode", 1, "walk.containerd %.0f ns"},
-			{"BenchmarkAgainstContainerd", "ratio-1-worker", 1, "walk.one_worker.ratio %.3f ratio"},
-			{"BenchmarkAgainstContainerd", "ratio-2-workers", 1, "walk.two_workers.ratio %.3f ratio"},
-		}}},
-	}, {
-		name: "bench-snapshotter", about: "What the split snapshotter costs and gains beside overlayfs",
-		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
-		steps: []step{command(bench + "snapshotter")},
-	}, {
-		name: "bench-engine", about: "What one decision costs with 500 pods and 1 000 images; the simulator's speed",
-		takes: "seconds",
-		steps: []step{goBench{packages: "./engine ./engine/sim", flags: "-bench . -benchmem", figures: []figure{
-			{"BenchmarkDecision", "ns/op", 1e6, "engine.decision.ms %.3f ms"},
-			{"BenchmarkDecision", "ns-for-pods", 1e6, "engine.decision.pods_ms %.3f ms"},
-			{"BenchmarkDecision", "B/op", 1, "engine.decision.bytes %.0f bytes"},
-			{"BenchmarkSteps", "steps/min", 1, "engine.sim.steps_per_minute %.0f steps"},
-		}}},
-	}, {
-		name: "bench-inventory", about: "Time and memory for the inventory of 1 000 images with 5 000 layers",
-		takes: "seconds",
-		steps: []step{goBench{packages: "./snapshot/inventory", flags: "-bench ^BenchmarkBuild$", figures: []figure{
-			{"BenchmarkBuild", "ns/op", 1e6, "inventory.build_ms %.1f ms"},
-			{"BenchmarkBuild", "heap_MiB", 1, "inventory.heap_mib %.1f MiB"},
-		}}},
-	}, {
-		name: "bench-kube", about: "What 1 000 pods of 50 KB take of the heap",
-		takes: "seconds",
-		steps: []step{goBench{packages: "./kube", flags: "-bench ^BenchmarkThousandPods$ -benchtime 3x", figures: []figure{
-			{"BenchmarkThousandPods", "heap-bytes", 1 << 20, "kube.pods_1000.heap_mib %.1f MiB"},
-		}}},
-	}, {
-		name: "bench-metrics", about: "What one answer with the metrics of 500 containers costs",
-		takes: "seconds",
-		steps: []step{goBench{packages: "./internal/view/metrics", flags: "-bench ^BenchmarkMetrics$", figures: []figure{
-			{"BenchmarkMetrics", "ns/op", 1e6, "metrics.scrape_ms %.1f ms"},
-			{"BenchmarkMetrics", "page-bytes", 1, "metrics.bytes %.0f bytes"},
-		}}},
-	}, {
-		name: "bench-view", about: "What the page costs with 500 pods: size, first paint, share of a core",
-		takes: "10 min", root: true, distro: "browser",
-		vars:  []variable{benchTime, {"RUNNING", "110", "how many of the pods have a running sandbox"}},
-		steps: []step{benchTest{env: "CLEAVE_BENCH_VIEW=${BENCHTIME} CLEAVE_BENCH_RUNNING=${RUNNING}", packages: "./integration/status", flags: "-timeout 60m -run ^TestBenchView$"}},
-	}, {
-		name: "bench-evict", about: "How long it takes from crossing a threshold to the eviction call",
-		takes: "3 min", root: true, peers: kubernetes(),
-		vars:  []variable{{"EVICTIONS", "10", "how many; cleave evicts at most 30 pods in an hour"}},
-		steps: []step{benchTest{env: "CLEAVE_BENCH_EVICT=${EVICTIONS}", packages: "./integration/crio", flags: "-timeout 60m -run ^TestBenchEvict$"}},
-	}, {
-		name: "bench-react", about: "How fast the kubelet and cleave react to a disk that fills up, and what it costs others",
-		takes: "10 min", root: true, build: true, peers: containerd("kubelet"),
-		vars:  []variable{program, {"REACTSCALE", "1", "multiplies the three runs of each case"}},
-		steps: []step{command(bench + "-scale ${REACTSCALE} react")},
-	}, {
-		name: "bench-incidents", about: "How random nodes that run short of disk end, with the kubelet alone and with cleave",
-		takes: "50 min",
-		vars: []variable{
-			{"INCIDENTS", "5000", "how many of each set"},
-			{"SEED", "1", "draws other incidents"},
-			{"SETS", "plain hard", "the sets of docs/incidents.md"},
-			{"OPTIONS", "", "options of docs/options.md, such as keep; each is compared with cleave without it"},
-		},
-		steps: []step{benchTest{env: "GOGC=800 CLEAVE_BENCH_SETS=${SETS} CLEAVE_BENCH_INCIDENTS=${INCIDENTS} CLEAVE_BENCH_SEED=${SEED} CLEAVE_BENCH_OPTIONS=${OPTIONS}", packages: "./simulate/incidents", flags: "-timeout 5h -run ^TestBenchIncidents$"}},
-	}, {
-		name: "bench-cluster", about: "What many nodes ask of a real API server: at a restart, at rest, in an outage, in a roll-out",
-		takes: "30 min", root: true,
-		vars:  []variable{{"NODES", "5000", "how many are simulated"}, {"REST", "20m", "how long they rest"}},
-		steps: []step{benchTest{env: "CLEAVE_BENCH_NODES=${NODES} CLEAVE_BENCH_REST=${REST}", packages: "./integration/kube", flags: "-timeout 90m -run ^TestBenchCluster$"}},
+		name: "test-others", about: "The other integration tests: reclaim, the chart's templates, the demo, the toolchain",
+		takes: "5 min", root: true, peers: kubernetes("helm"), diagnose: true,
+		steps: []step{goTest{name: "others", env: sharedPrograms, packages: "./integration/...", except: others, flags: "-timeout 45m -p 1", brief: true}},
 	}}
 }

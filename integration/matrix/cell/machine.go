@@ -6,9 +6,11 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+
+	"github.com/cleave-cri/cleave/internal/lib/version"
 )
 
-// Machine describes this machine for the page: kernel, version of cgroups, runc.
+// Machine describes this machine for the page: kernel, version of cgroups, runc, and the version of cleave.
 func Machine(ctx context.Context) (string, error) {
 	kernel, err := os.ReadFile("/proc/sys/kernel/osrelease")
 	if err != nil {
@@ -23,5 +25,5 @@ func Machine(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("ask for runc's version: %w", err)
 	}
 	first, _, _ := strings.Cut(strings.TrimSpace(string(runc)), "\n")
-	return fmt.Sprintf("Linux %s, cgroups %s, %s", strings.TrimSpace(string(kernel)), cgroups, strings.Replace(first, "runc version", "runc", 1)), nil
+	return fmt.Sprintf("Linux %s, cgroups %s, %s, with cleave %s", strings.TrimSpace(string(kernel)), cgroups, strings.Replace(first, "runc version", "runc", 1), version.Release), nil
 }

@@ -1,0 +1,258 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+)
+
+// A check is a row that has to pass before a release.
+type check struct {
+	row    string
+	vars   map[string]string
+	covers string // a promise or a guide
+}
+
+// releaseChecks are ordered so that what fails fast comes first.
+func releaseChecks() []check {
+	type vars = map[string]string
+	return []check{
+		{"lint", nil, "the house rules"},
+		{"test-api", nil, "programs that import a release go on compiling"},
+		{"test-demo", nil, "the README's first command"},
+		{"test-alerts", nil, "each alert"},
+		{"test-oracle", nil, "the rules are the kubelet's"},
+		{"test-long", nil, "released commands and data, all upgrades, and the guide Test split filesystems"},
+		{"test-release", nil, "the release's files, and go install"},
+		{"test-systemd-vm", nil, "install, reboot, rollback, and the upgrade by apt"},
+		{"test-runtimes", nil, "older runtimes: a missing fact means do nothing"},
+		{"test-fills", vars{"SEEDS": "20"}, "all is never called well while a pod can't write"},
+		{"test-prunes", nil, "a prune harms no pod"},
+		{"test-cluster-first-answer", nil, "the guide A node is full"},
+		{"test-cluster-large", nil, "looking costs no pod"},
+		{"test-cluster-evicted", nil, "the guide My pod was evicted"},
+		{"test-cluster-requests", nil, "following its advice costs no pod"},
+		{"test-fleet", nil, "the guide Watch a fleet"},
+		{"test-two-disks", nil, "the guide Two disks: as good as a plain mount"},
+		{"test-torture-snapshotter", vars{"CRASHES": "60"}, "a crash loses no layer"},
+		{"test-cluster-apps", vars{"RUNS": "1"}, "a node that would have had no incident has none"},
+		{"test-cluster-random", vars{"COUNT": "6", "NOPROXY": "3", "CASES": "random-.*"}, "the guide Reclaim and evict: no bystander is worse off"},
+		{"test-guest-cgroup-v2", nil, "owners and evictions on cgroup v2"},
+	}
+}
+
+// An attempt is a line of the record: a check that has run to its end.
+type attempt struct {
+	Row     string    `json:"row"`
+	Commit  string    `json:"commit"`
+	Passed  bool      `json:"passed"`
+	Ended   time.Time `json:"ended"`
+	Seconds float64   `json:"seconds"`
+	Tests   string    `json:"tests,omitempty"`
+}
+
+// A releaseCheck runs the checks on the checkout's commit, and keeps their results in a folder.
+type releaseCheck struct {
+	runner
+	dir    string
+	commit string
+	record []attempt
+	// sameCode says of each commit in the record whether it differs from this one only in documents.
+	sameCode map[string]bool
+}
+
+// code selects the files whose change outdates a result.
+func code() []string {
+	return []string{"--", ".", ":!README.md", ":!CONTRIBUTING.md", ":!docs/*.md", ":!docs/*.png"}
+}
+
+// checkRelease runs each check that has no result for this code yet. One that ONLY names runs in any case.
+func (r runner) checkRelease(ctx context.Context, checks []check) error {
+	chosen, err := r.chooser()
+	if err != nil {
+		return err
+	}
+	c := releaseCheck{runner: r, dir: cmp.Or(r.getenv("RECORD"), "dist/release-check")}
+	if checks, err = r.withParts(checks); err != nil {
+		return err
+	}
+	if r.dry {
+		for _, one := range checks {
+			fmt.Fprintln(r.out, one.command(), "#", one.covers)
+		}
+		return nil
+	}
+	if err := c.open(ctx); err != nil {
+		return err
+	}
+	for _, one := range checks {
+		if ctx.Err() == nil && chosen(one.row) && (r.getenv("ONLY") != "" || len(c.attempts(one, true)) == 0) {
+			if err := c.run(ctx, one); err != nil {
+				return err
+			}
+		}
+	}
+	var summary bytes.Buffer
+	err = c.summarize(io.MultiWriter(r.out, &summary), checks)
+	return errors.Join(err, os.WriteFile(filepath.Join(c.dir, "summary.txt"), summary.Bytes(), 0o644))
+}
+
+// withParts replaces a row that has parts by those, so that a stop loses only one of them.
+func (r runner) withParts(checks []check) (all []check, _ error) {
+	for _, c := range checks {
+		w, err := r.find(c.row)
+		if err != nil {
+			return nil, err
+		}
+		if len(w.parts) == 0 {
+			all = append(all, c)
+		}
+		for _, part := range w.parts {
+			all = append(all, check{part, c.vars, c.covers})
+		}
+	}
+	return all, nil
+}
+
+func (c check) command() string {
+	var vars []string
+	for name, value := range c.vars {
+		vars = append(vars, name+"="+quote(value))
+	}
+	slices.Sort(vars)
+	return strings.Join(append([]string{"make", c.row}, vars...), " ")
+}
+
+func (c *releaseCheck) recordFile() string { return filepath.Join(c.dir, "record.jsonl") }
+
+func (c *releaseCheck) git(ctx context.Context, args ...string) (string, error) {
+	quiet := c.runner
+	quiet.errs = io.Discard
+	return (&job{runner: quiet}).ask(ctx, "", append([]string{"git"}, args...)...)
+}
+
+// head is the checkout's commit, if its code is that commit's.
+func (c *releaseCheck) head(ctx context.Context) (string, error) {
+	changed, err := c.git(ctx, append([]string{"status", "--porcelain"}, code()...)...)
+	if err != nil || changed != "" {
+		return "", errors.Join(errors.New("the release check needs a checkout without changes: commit them first\n"+changed), err)
+	}
+	return c.git(ctx, "rev-parse", "--short=12", "HEAD")
+}
+
+func (c *releaseCheck) open(ctx context.Context) (err error) {
+	if c.commit, err = c.head(ctx); err != nil {
+		return err
+	}
+	text, err := os.ReadFile(c.recordFile())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	c.sameCode = map[string]bool{c.commit: true}
+	for line := range bytes.Lines(text) {
+		var a attempt
+		if err := json.Unmarshal(line, &a); err != nil {
+			return fmt.Errorf("read %s: %w; delete that line", c.recordFile(), err)
+		}
+		if c.record = append(c.record, a); !c.sameCode[a.Commit] {
+			_, differs := c.git(ctx, append([]string{"diff", "--quiet", a.Commit, c.commit}, code()...)...)
+			c.sameCode[a.Commit] = differs == nil
+		}
+	}
+	return os.MkdirAll(c.dir, 0o755)
+}
+
+// attempts are those at a check, either with this code or with other code.
+func (c *releaseCheck) attempts(one check, sameCode bool) []attempt {
+	return slices.DeleteFunc(slices.Clone(c.record), func(a attempt) bool { return a.Row != one.row || c.sameCode[a.Commit] != sameCode })
+}
+
+// run records a check's result, unless it is interrupted. The error is not the check's.
+func (c *releaseCheck) run(ctx context.Context, one check) error {
+	w, err := c.find(one.row)
+	if err != nil {
+		return err
+	}
+	log, err := os.Create(filepath.Join(c.dir, one.row+".log"))
+	if err != nil {
+		return err
+	}
+	r := c.runner
+	r.out, r.errs = io.MultiWriter(r.out, log), io.MultiWriter(r.errs, log)
+	// A variable of the caller's must not make a check smaller.
+	r.getenv = func(name string) string {
+		if slices.ContainsFunc(w.vars, func(v variable) bool { return v.name == name }) {
+			return one.vars[name]
+		}
+		return c.getenv(name)
+	}
+	result := r.run(ctx, w)
+	interrupted := ctx.Err() != nil
+	r.diagnose(ctx, result)
+	result.summarize(r.out)
+	if err := log.Close(); err != nil || interrupted {
+		return err
+	}
+	if now, err := c.head(context.WithoutCancel(ctx)); err != nil || now != c.commit {
+		return errors.Join(fmt.Errorf("the checkout has changed during %s, so its result does not count: run this again", one.row), err)
+	}
+	a := attempt{
+		Row: one.row, Commit: c.commit, Passed: result.err == nil && !result.tests.onlySkipped(),
+		Ended: time.Now().UTC(), Seconds: result.took.Round(time.Second).Seconds(), Tests: result.tests.String(),
+	}
+	line, err := json.Marshal(a)
+	if err != nil {
+		return err
+	}
+	c.record = append(c.record, a)
+	return appendTo(c.recordFile(), append(line, '\n'))
+}
+
+// summarize writes a line for each check, and fails unless all have passed with this code at their first attempt.
+func (c *releaseCheck) summarize(w io.Writer, checks []check) error {
+	fmt.Fprintf(w, "\n== release check of %s\n", c.commit)
+	out := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	passed, total := 0, time.Duration(0)
+	for _, one := range checks {
+		verdict, last := c.verdict(one)
+		took := time.Duration(last.Seconds) * time.Second
+		if total += took; verdict == "ok" {
+			passed++
+		}
+		fmt.Fprintf(out, "%s\t%s\t%s\t%v\t%s\n", one.row, verdict, last.Commit, took, last.Tests)
+	}
+	out.Flush() //nolint:errcheck // lines for a terminal
+	fmt.Fprintf(w, "%d of %d checks have passed with this code, in %v\n", passed, len(checks), total)
+	if passed < len(checks) {
+		return fmt.Errorf("the release check is not green. Its logs are in %s; run it again for those that have not run with this code", c.dir)
+	}
+	return nil
+}
+
+func (c *releaseCheck) verdict(one check) (string, attempt) {
+	now, earlier := c.attempts(one, true), c.attempts(one, false)
+	switch failed := func(a attempt) bool { return !a.Passed }; {
+	case len(now) > 0 && failed(now[len(now)-1]):
+		return "FAILED", now[len(now)-1]
+	case slices.ContainsFunc(now, failed):
+		return "FAILED at first", now[len(now)-1]
+	case len(now) > 0:
+		return "ok", now[len(now)-1]
+	case len(earlier) == 0:
+		return "not run", attempt{}
+	case failed(earlier[len(earlier)-1]):
+		return "failed with other code", earlier[len(earlier)-1]
+	}
+	return "ok with other code", earlier[len(earlier)-1]
+}
