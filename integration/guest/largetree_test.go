@@ -16,8 +16,8 @@ import (
 func TestLargeTree(t *testing.T) {
 	run, system := lab(t)
 	o := withKubernetes(t, "CLEAVE_INSIDE_LARGE_TREE")
-	// Of the guest's 3 GiB that leaves the pods about 280 MiB. Their cgroup's limit is far above that: at it the guest would thrash.
-	withChartPod(t, &o, "", map[string]any{"evictionHard": map[string]string{"memory.available": "400Mi"}, "systemReserved": map[string]string{"memory": "2300Mi"}})
+	// Of the guest's 3 GiB that leaves the pods about 260 MiB. Their cgroup's limit is far above that: at it the guest would thrash.
+	withChartPod(t, &o, "", map[string]any{"evictionHard": map[string]string{"memory.available": "420Mi"}, "systemReserved": map[string]string{"memory": "2300Mi"}})
 	d, err := disk.Make(t.Context(), run.Dir(), disk.Spec{Name: "claims", SizeBytes: 128 << 20, MkfsArgs: []string{"-O", "^has_journal", "-b", "4096", "-N", "216000"}})
 	check(t, err)
 	check(t, largetree.Make(t.Context(), run, d.Path()+"/pvc-11111111-2222-3333-4444-555555555555_default_files", 200_000, 20))

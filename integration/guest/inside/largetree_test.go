@@ -67,19 +67,9 @@ func TestLargeTree(t *testing.T) {
 	ofContainer := func(t *testing.T, pod, container string) string {
 		return pods + "/*/*/*" + in(t, pod, container)[2] + ".scope"
 	}
-	form("the command on the host", func(t *testing.T) string {
-		run(t, "systemd-run", "--unit=session", "sleep", "86400")
-		const session = "/sys/fs/cgroup/system.slice/session.service"
-		counted(t, "sh", "-ec", "echo 0 >"+session+`/cgroup.procs; exec cleave "$@"`, "sh")
-		return session
-	})
-	form("the command in a pod without a limit", func(t *testing.T) string {
-		counted(t, in(t, "debug", "main", "chroot", "/host", "/usr/local/bin/cleave")...)
-		return ofContainer(t, "debug", "main")
-	})
 	form("the short-lived pod", func(t *testing.T) string {
 		n.start(t, shortLivedPod())
-		const at, query = "http://127.0.0.1:" + shortLivedPort, "?token=test&format=json&" + gateway.SearchParameter + "=1"
+		const at, query = "http://localhost:" + shortLivedPort, "?token=test&format=json&" + gateway.SearchParameter + "=1"
 		t.Cleanup(func() {
 			if err := ask(context.WithoutCancel(t.Context()), http.MethodGet, at+gateway.EndPath+query, nil, nil); err != nil {
 				t.Error(err)
@@ -92,6 +82,16 @@ func TestLargeTree(t *testing.T) {
 		return ofContainer(t, "short-lived", "main")
 	})
 	deletePod(t, "short-lived") // from now on the pods are charged for what it has left cached
+	form("the command on the host", func(t *testing.T) string {
+		run(t, "systemd-run", "--unit=session", "sleep", "86400")
+		const session = "/sys/fs/cgroup/system.slice/session.service"
+		counted(t, "sh", "-ec", "echo 0 >"+session+`/cgroup.procs; exec cleave "$@"`, "sh")
+		return session
+	})
+	form("the command in a pod without a limit", func(t *testing.T) string {
+		counted(t, in(t, "debug", "main", "chroot", "/host", "/usr/local/bin/cleave")...)
+		return ofContainer(t, "debug", "main")
+	})
 	form("the service", func(t *testing.T) string {
 		startService(t, "version: 1\n")
 		t.Cleanup(func() { run(t, "sh", "-c", "systemctl stop cleave.socket cleave; rm /etc/cleave/config.yaml") })
