@@ -43,8 +43,7 @@ func run(m *testing.M) int {
 		if dir, err = os.MkdirTemp("", "cleave-crio"); err != nil {
 			return err
 		}
-		// The race detector would falsify a benchmark.
-		binary, err := program.Build(ctx, dir, program.Race && os.Getenv(evictBenchEnv) == "")
+		binary, err := program.Build(ctx, dir, program.Race)
 		if err != nil {
 			return err
 		}
