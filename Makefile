@@ -6,7 +6,10 @@ SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
 .PHONY: help build demo test lint suites test-all release-check docs packages release toolchain deps clean
 
-VERSION ?= $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/lib/version/version.go)
+RELEASE := $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/lib/version/version.go)
+TAGS = $(shell git tag --points-at HEAD --list 'v[0-9]*' 2>/dev/null)
+# A build without the release's tag has its commit too.
+VERSION ?= $(RELEASE)$(if $(filter v$(RELEASE),$(TAGS)),,$(addprefix +,$(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/dev/null)))
 TOOLCHAIN := go run ./integration/toolchain
 # With `make -n` it prints the commands of a row; the + before it lets it run then.
 SUITES = go run ./integration/suites $(if $(findstring n,$(firstword -$(MAKEFLAGS))),-n)
@@ -63,8 +66,8 @@ docs: ## Write what is generated: the pages of commands and of metrics, the exam
 	@CLEAVE_WRITE_DOCS=1 go test -trimpath=false -count=1 -run '^Test(Documentation|Released)' ./web ./config ./released ./internal/daemon ./internal/snapshotter ./cmd/cleave
 	@go test -count=1 ./simulate -run '^TestExamplesReadme$$' -update
 
-# The version as deb and rpm take it: with ~ a release candidate sorts below its release.
-PACKAGE_VERSION ?= $(subst -,~,$(VERSION))
+# The version as deb and rpm can order it: without the commit, and with ~ a release candidate sorts below its release.
+PACKAGE_VERSION ?= $(subst -,~,$(firstword $(subst +, ,$(VERSION))))
 
 # For what machines, and of which kinds.
 ARCHITECTURES ?= amd64 arm64
@@ -92,6 +95,7 @@ SYSTEMS ?= linux darwin windows
 KEY ?=
 
 release: packages ## Archives, packages, image, chart, SBOMs and checksums in dist/release; KEY=FILE signs them
+	$(if $(TAGS),$(if $(filter v$(RELEASE),$(TAGS)),,$(error the tag is $(TAGS), but the version in internal/lib/version is $(RELEASE): change one of them)))
 	@rm -rf dist/release dist/programs; mkdir -p dist/release; cp $(addprefix dist/packages/*.,$(KINDS)) dist/release/
 	@for arch in $(ARCHITECTURES); do \
 	  install -D dist/packages/$$arch/cleave dist/programs/linux_$$arch/cleave; \
@@ -99,7 +103,7 @@ release: packages ## Archives, packages, image, chart, SBOMs and checksums in di
 	    CGO_ENABLED=0 GOOS=$$system GOARCH=$$arch go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o dist/programs/$${system}_$$arch/ ./cmd/kubectl-cleave; \
 	  done; \
 	done
-	@go run ./packaging/release -version "$(subst ~,-,$(PACKAGE_VERSION))" -time $(SOURCE_DATE_EPOCH) -programs dist/programs -out dist/release
+	@go run ./packaging/release -version "$(VERSION)" -time $(SOURCE_DATE_EPOCH) -programs dist/programs -out dist/release
 	@$(if $(KEY),openssl pkeyutl -sign -rawin -inkey "$(KEY)" -in dist/release/SHA256SUMS -out dist/release/SHA256SUMS.sig,echo "release: not signed; KEY=FILE signs it")
 	@ls -l dist/release
 

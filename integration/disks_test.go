@@ -493,6 +493,10 @@ func TestReadOnlyDiskIsGivenUp(t *testing.T) {
 	if err == nil || !n.disks.HasLeft() {
 		t.Fatalf("after deleting has begun and ended with %v, there seems to be a way back", err)
 	}
+	readOnly("rw")
+	if err := n.attach(); err == nil || !strings.Contains(err.Error(), "unfinished") {
+		t.Fatalf("with the disk back, and half of the records: %v", err)
+	}
 	testnode.Must(t, n.disks.Abandon(t.Context(), planned), n.disks.Abandon(t.Context(), planned))
 	if failure := n.disks.Failure(); failure != "" {
 		t.Errorf("without the disk the node still says: %s", failure)

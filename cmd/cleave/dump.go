@@ -14,7 +14,7 @@ import (
 
 func dumpCommand() *cobra.Command {
 	o := dump.Options{
-		Version: version,
+		Version: programVersion(),
 		Examine: func(ctx context.Context, cfg config.Config) (any, error) { return checks.Examine(ctx, cfg, false) },
 	}
 	cmd := &cobra.Command{

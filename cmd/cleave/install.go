@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -166,6 +168,7 @@ func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), "Nothing was changed. Add --yes to run this.")
 		return err
 	}
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a step may end the pod or the session that shows the output
 	fmt.Fprintln(cmd.OutOrStdout(), "\nRunning these steps:")
 	return sayDone(cmd, in.Run(cmd.Context(), plan))
 }

@@ -58,7 +58,7 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
 		return l.flagged(cfg, api.Socket(cfg.Control.Endpoint.Path())), nil
 	}
-	o := inspect.LookOptions{Version: version, FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Brief: &l.brief, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show, Searched: &l.counted}
+	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Brief: &l.brief, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show, Searched: &l.counted}
 	if o.AnyMachine = l.anyMachine; l.quiet {
 		o.Notice = io.Discard
 	}

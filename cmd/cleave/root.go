@@ -29,7 +29,7 @@ filesystems, and can free space before the kubelet evicts pods.`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
-		Version:           version, // for --version and -v
+		Version:           programVersion(), // for --version and -v
 	}
 	cmd.SetVersionTemplate(versionLine())
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {

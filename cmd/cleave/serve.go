@@ -56,7 +56,7 @@ are answered, after 15 minutes at the latest.`,
 		signal.Notify(handover, syscall.SIGHUP)
 		defer signal.Stop(handover)
 		return daemon.Serve(cmd.Context(), cfg, daemon.Options{
-			Version: version, Passthrough: passthrough, InPlaceOf: inPlaceOf, Handover: handover,
+			Version: programVersion(), Passthrough: passthrough, InPlaceOf: inPlaceOf, Handover: handover,
 			Executable: executable, Args: os.Args[1:], Log: log,
 		})
 	}

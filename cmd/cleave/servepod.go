@@ -53,7 +53,7 @@ that cleave, it first uninstalls it, as "cleave rollout --uninstall" does.`,
 		if err := errors.Join(os.Setenv("HOME", own), os.Setenv("TMPDIR", own)); err != nil {
 			return err
 		}
-		pod.Options.Version = version
+		pod.Options.Version = programVersion()
 		return pod.Serve(cmd.Context(), cfg)
 	})
 	return cmd

@@ -32,7 +32,7 @@ it; running pods are not affected.`,
 	cmd.RunE = s.logging(func(cmd *cobra.Command, cfg config.Config, log *zap.Logger) error {
 		// A closed reader of the log must not end the process.
 		signal.Ignore(syscall.SIGPIPE)
-		return snapshotter.Serve(cmd.Context(), cfg, snapshotter.Options{Version: version, Log: log.Named("snapshotter")})
+		return snapshotter.Serve(cmd.Context(), cfg, snapshotter.Options{Version: programVersion(), Log: log.Named("snapshotter")})
 	})
 	cmd.AddCommand(snapshotterInitCommand(), snapshotterStatusCommand(), snapshotterCheckCommand(),
 		snapshotterConfirmCommand(), snapshotterUnpinCommand())

@@ -94,7 +94,8 @@ not create.`,
 			plan.Notes = append(plan.Notes, note)
 		}
 		if len(restarted) > 0 && !ignoreBudgets {
-			note, err := in.CheckBudgets(cmd.Context(), slices.Collect(maps.Values(restarted)), yes)
+			_, refused := in.CheckSteps(cmd.Context(), plan.Steps) // then no budget is charged
+			note, err := in.CheckBudgets(cmd.Context(), slices.Collect(maps.Values(restarted)), yes && refused == nil)
 			if err != nil {
 				return fmt.Errorf("%w\nNothing was changed. Drain the node (kubectl drain), or add --ignore-budgets", err)
 			}

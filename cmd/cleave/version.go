@@ -1,21 +1,23 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	source "github.com/cleave-cri/cleave/internal/lib/version"
 )
 
-// version can be overridden by the build (-ldflags "-X main.version=...").
-var version = source.Release
+// version is set by the build (-ldflags "-X main.version=..."); empty if it names none.
+var version string
+
+func programVersion() string { return cmp.Or(version, source.Current()) }
 
 // versionLine is what `cleave version`, --version and -v print.
 func versionLine() string {
-	return strings.TrimSpace(fmt.Sprintf("cleave %s %s %s/%s %s", version, runtime.Version(), runtime.GOOS, runtime.GOARCH, source.Commit())) + "\n"
+	return fmt.Sprintf("cleave %s %s %s/%s\n", programVersion(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
 func versionCommand() *cobra.Command {

@@ -9,7 +9,7 @@ import (
 func TestVersion(t *testing.T) {
 	t.Parallel()
 	want, err := run(t, "version")
-	if err != nil || !strings.HasPrefix(want, "cleave "+version+" go") {
+	if err != nil || !strings.HasPrefix(want, "cleave "+programVersion()+" go") {
 		t.Fatalf("cleave version says %q, %v", want, err)
 	}
 	for _, flag := range []string{"--version", "-v"} {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	source "github.com/cleave-cri/cleave/internal/lib/version"
 	"github.com/cleave-cri/cleave/kubectl"
 )
 
@@ -33,7 +35,7 @@ All commands also take the connection flags that "kubectl options" lists.`,
   kubectl cleave worker-1               # who fills the disks of one
   kubectl cleave explain web -n shop    # why that pod was evicted
   kubectl cleave pods -A                # the pods that use most`,
-		Args: cobra.MaximumNArgs(1), Version: version, SilenceUsage: true, SilenceErrors: true,
+		Args: cobra.MaximumNArgs(1), Version: cmp.Or(version, source.Current()), SilenceUsage: true, SilenceErrors: true,
 		Annotations:       map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl cleave"},
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 		ValidArgsFunction: s.complete("nodes"), PersistentPreRunE: s.connect,

@@ -15,11 +15,10 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
-	source "github.com/cleave-cri/cleave/internal/lib/version"
 )
 
-// version can be overridden by the build (-ldflags "-X main.version=...").
-var version = source.Release
+// version is set by the build (-ldflags "-X main.version=..."); empty if it names none.
+var version string
 
 func main() {
 	klog.SetLogger(logr.Discard()) // client-go logs the end of each stream as an error

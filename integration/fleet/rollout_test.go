@@ -70,7 +70,8 @@ func TestRollout(t *testing.T) {
 			t.Errorf("the status is not that of the node's cleave:\n%s", said)
 		}
 		r.kubectl(t, in+"plan")
-		contains(t, r.do(t, "sh", "-c", "! kubectl "+in+"explain 'no/$HOME' 2>&1"), "$HOME", "exit code 1")
+		contains(t, r.do(t, "sh", "-c", "! "+r.programs.Kubectl+" exec -n cleave "+r.pod(t, r.bad).Name+" -- /cleave plan 2>&1"), "not installed on this node")
+		contains(t, r.do(t, "sh", "-c", "! "+r.programs.Kubectl+" "+in+"explain 'no/$HOME' 2>&1"), "$HOME", "exit code 1")
 	})
 	part(t, "an upgrade under load loses no call and restarts no pod", r.testUpgrade(func(t *testing.T) { t.Helper(); helm(t, "1.1.0", "rollout.leases=2") }))
 	part(t, "a reboot needs no API server", func(t *testing.T) {

@@ -72,9 +72,9 @@ type releaseCheck struct {
 	sameCode map[string]bool
 }
 
-// code selects the files whose change outdates a result.
+// code selects the files whose change outdates a result. Tests take commands from the README.
 func code() []string {
-	return []string{"--", ".", ":!README.md", ":!CONTRIBUTING.md", ":!docs/*.md", ":!docs/*.png"}
+	return []string{"--", ".", ":!CONTRIBUTING.md", ":!docs/*.md", ":!docs/*.png"}
 }
 
 // checkRelease runs each check that has no result for this code yet. One that ONLY names runs in any case.

@@ -67,8 +67,13 @@ func unitTests(name, env, noRace, timeout string) step {
 	}
 }
 
+// allocationTests run without the race detector, which would falsify them.
+func allocationTests() step {
+	return goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true}
+}
+
 const (
-	// timedTests fail on an overloaded machine, so only test-long runs them: a gibibyte has to come free within the
+	// timedTests fail on an overloaded machine, so test-long runs them alone: a gibibyte has to come free within the
 	// kubelet's wait, and cleave has to hear of a container before that has written its file.
 	timedTests = "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
 	// scenarioTests have a subtest for each scenario of the lab.
@@ -119,8 +124,7 @@ func quickTests() []row {
 		takes: "5 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
 			unitTests("unit", "CLEAVE_QUICK=1", computing+" "+sequential, "15m"),
-			// The race detector would falsify these.
-			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
+			allocationTests(),
 		},
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest, kubelets and Helm",
@@ -147,7 +151,10 @@ func quickTests() []row {
 func longTests() []row {
 	const others = "./integration ./integration/status ./integration/crio ./integration/lab ./integration/upgrade ./integration/kube " + onlySuites
 	whole := func(name, env, packages string) []step {
-		return []step{goTest{name: name, env: env, packages: packages, flags: "-timeout 90m -parallel 2", brief: true}}
+		return []step{goTest{name: name, env: env, packages: packages, flags: "-timeout 90m -parallel 2 -skip " + timedTests, brief: true}}
+	}
+	timed := func(name, env, packages string) step {
+		return goTest{name: name + "-timed", env: env, packages: packages, flags: "-timeout 30m -run " + timedTests, brief: true}
 	}
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
@@ -157,11 +164,11 @@ func longTests() []row {
 		name: "test-unit-long", aliases: []string{"test-snapshotter"},
 		about: "All unit tests; containerd's own tests of a snapshotter with every set of options on ext4, xfs and btrfs",
 		takes: "15 min", root: true, peers: containerd(readers()...), diagnose: true,
-		steps: []step{unitTests("long-unit", "CLEAVE_SUITE=all", computing, "60m")},
+		steps: []step{unitTests("long-unit", "CLEAVE_SUITE=all", computing, "60m"), allocationTests()},
 	}, {
 		name: "test-upgrade", about: "A node goes from each release to this checkout and back, by restart and by handover",
 		takes: "4 min", root: true, needs: "git history", peers: containerd(),
-		steps: []step{goTest{name: "upgrade", packages: "./integration/upgrade", flags: "-timeout 30m -parallel 3", noRace: true}},
+		steps: []step{goTest{name: "upgrade", packages: "./integration/upgrade", flags: "-timeout 30m -parallel 3"}},
 	}, {
 		name: "test-containerd", aliases: []string{"test-critest", "test-handover"},
 		about: "The proxy and the snapshotter on containerd: all critest specs, direct and through cleave; 10 000 calls across handovers and kills",
@@ -170,7 +177,7 @@ func longTests() []row {
 	}, {
 		name: "test-status", about: "The verdict and prune on nodes with a full disk, with a daemon and without, and the history",
 		takes: "10 min", root: true, peers: containerd(), diagnose: true,
-		steps: whole("status", "CLEAVE_STATUS=long", "./integration/status"),
+		steps: append(whole("status", "CLEAVE_STATUS=long", "./integration/status"), timed("status", "CLEAVE_STATUS=long", "./integration/status")),
 	}, {
 		name: "test-kube", about: "What cleave asks of a real API server, with the server away for a minute",
 		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
@@ -178,7 +185,7 @@ func longTests() []row {
 	}, {
 		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, whom the kubelet evicts, held pods",
 		takes: "25 min", root: true, peers: kubernetes(), diagnose: true,
-		steps: whole("crio", "CLEAVE_CRIO=long", "./integration/crio"),
+		steps: append(whole("crio", "CLEAVE_CRIO=long", "./integration/crio"), timed("crio", "CLEAVE_CRIO=long", "./integration/crio")),
 	}, {
 		name: "test-lab", aliases: []string{"lab-all"}, about: "All scenarios of docs/lab on real nodes, compared with the simulator; restarts on a full disk",
 		takes: "20 min", root: true, peers: kubernetes(), diagnose: true,

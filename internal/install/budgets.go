@@ -55,6 +55,9 @@ func checkBudgets(ctx context.Context, api *kube.Client, pods []Pod, charge bool
 	err := ask(func(p Pod) error { return api.MayEvictPod(ctx, p.Namespace, p.Name, p.UID, 1) })
 	if err == nil && charge && !strings.HasPrefix(note, uncheckedBudgets) {
 		err = ask(func(p Pod) error { return api.ReserveDisruption(ctx, p.Namespace, p.Name) })
+		if errors.Is(err, ErrBudget) {
+			err = fmt.Errorf("%w, together with the node's other pods. Those count against their budgets for two minutes", err)
+		}
 	}
 	return note, err
 }

@@ -134,7 +134,7 @@ func (v version) programSum() string { return fmt.Sprintf("%x", sha256.Sum256(v[
 // isRollback reports whether the node had this version's program before its current one.
 func (v version) isRollback(dir string) bool {
 	previous, err := os.ReadFile(filepath.Join(dir, previousFile))
-	return err == nil && string(previous) == v.programSum()
+	return err == nil && hasVersion(dir, current) && string(previous) == v.programSum()
 }
 
 const programMode fs.FileMode = 0o755

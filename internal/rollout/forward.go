@@ -17,15 +17,18 @@ import (
 // ForwardEnv is set in the chart's container rollout, whose user means the node's cleave with a command such as `cleave plan`.
 const ForwardEnv = "CLEAVE_FORWARD_TO_NODE"
 
+// forwardScript has no semicolon, as [applyScript].
+const forwardScript = `command -v cleave >/dev/null && exec cleave "$@" || echo "cleave is not installed on this node: kubectl cleave rollout says why, and kubectl cleave NODE works without it" >&2 && false`
+
 // ErrFailedOnNode says that a forwarded command has failed, and has printed why.
 var ErrFailedOnNode = errors.New("the command has failed on the node")
 
 // Forward has the node's systemd run the node's cleave with this process's standard streams, and waits for its end. When ctx
 // ends the command gets SIGTERM.
 func Forward(ctx context.Context, args []string) error {
-	command := []string{"/usr/bin/env", "cleave"}
-	for _, arg := range args {
-		command = append(command, strings.ReplaceAll(arg, "$", "$$")) // systemd expands variables
+	command := append([]string{"/usr/bin/env", "sh", "-c", forwardScript, "sh"}, args...)
+	for i, word := range command {
+		command[i] = strings.ReplaceAll(word, "$", "$$") // systemd expands variables
 	}
 	lasting, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	defer disconnect()

@@ -97,10 +97,8 @@ func (p pod) stay(ctx context.Context) error {
 func (p pod) stateAfter(ctx context.Context, a attempt) (s gateway.Rollout, longest time.Duration) {
 	s = a.state()
 	switch {
-	case s.State == gateway.Blocked && a.Charged:
-		return s, longestChargedPause
 	case s.State == gateway.Blocked:
-		return s, longestBlockedPause
+		return s, longestPauseAfter(a)
 	case p.check == nil || s.State != gateway.Done && s.State != gateway.Undone:
 		return s, 0
 	}
@@ -118,6 +116,14 @@ func (p pod) stateAfter(ctx context.Context, a attempt) (s gateway.Rollout, long
 	}
 	s.State = gateway.Undone
 	return s, longestMendPause
+}
+
+// longestPauseAfter is for an attempt that was blocked.
+func longestPauseAfter(a attempt) time.Duration {
+	if a.Charged {
+		return longestChargedPause
+	}
+	return longestBlockedPause
 }
 
 // retry makes another attempt at the wanted version. The node keeps its state meanwhile.

@@ -320,7 +320,7 @@ func runsVersion(t *testing.T, n string) {
 	if n == "2" {
 		want = version.Release
 	}
-	if status := run(t, "cleave", "status", "--output", "json"); !strings.Contains(status, `"`+want+`"`) {
+	if status := run(t, "cleave", "status", "--output", "json"); !strings.Contains(status, `"`+want) {
 		t.Errorf("the version that answers is not %s:\n%s", want, status)
 	}
 }

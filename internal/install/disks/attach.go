@@ -70,6 +70,9 @@ func (n Node) Failure() string {
 }
 
 func (n Node) attach(ctx context.Context, s *state) error {
+	if s.Abandoning != nil { // its records may be half deleted, also if the disk is back
+		return errors.New("an uninstall that gives up a disk is unfinished: run `cleave uninstall --yes --without-disk` again")
+	}
 	if s.Leaving != nil {
 		if err := n.leave(s); err != nil {
 			return err

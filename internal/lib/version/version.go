@@ -9,19 +9,19 @@ import (
 // Release is the version that this source is, or is on the way to. The Makefile reads this line, and deploy/Chart.yaml repeats it.
 const Release = "0.1.0"
 
-// Commit is the commit that this program was built from; empty if Go has not recorded it.
-func Commit() string {
+// Current is [Release], followed by + and the commit if Go has recorded one that has no tag.
+func Current() string {
 	info, _ := debug.ReadBuildInfo()
-	return commitOf(info)
+	return of(info)
 }
 
-func commitOf(info *debug.BuildInfo) string {
+func of(info *debug.BuildInfo) string {
 	if info == nil {
-		return ""
+		return Release
 	}
 	// Without a tag Go makes up a version that ends with the commit, and with +dirty if files differ from that.
 	if parts := strings.Split(info.Main.Version, "-"); len(parts) >= 3 {
-		return parts[len(parts)-1]
+		return Release + "+" + strings.Replace(parts[len(parts)-1], "+", "-", 1)
 	}
-	return ""
+	return Release
 }

@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-func TestCommit(t *testing.T) {
+func TestOf(t *testing.T) {
 	t.Parallel()
 	for module, want := range map[string]string{
-		"v0.0.0-20270103094200-0123456789ab":         "0123456789ab",
-		"v0.1.1-0.20270103094200-0123456789ab+dirty": "0123456789ab+dirty",
+		"v0.0.0-20270103094200-0123456789ab":         "+0123456789ab",
+		"v0.1.1-0.20270103094200-0123456789ab+dirty": "+0123456789ab-dirty",
 		"v0.1.0": "", "v0.2.0-rc.1": "", "(devel)": "", "": "",
 	} {
-		if got := commitOf(&debug.BuildInfo{Main: debug.Module{Version: module}}); got != want {
-			t.Errorf("%q: got %q, want %q", module, got, want)
+		if got := of(&debug.BuildInfo{Main: debug.Module{Version: module}}); got != Release+want {
+			t.Errorf("%q: got %q, want %q", module, got, Release+want)
 		}
 	}
 }
