@@ -55,7 +55,7 @@ func benchmarks() []row {
 		steps: []step{command(bench + "-also=${ALSO} fill")},
 	}, {
 		name: "bench-first-answer", about: "How long `cleave status` takes without a daemon, beside du and gdu: 100 pods, 2 million inodes",
-		takes: "20 min", root: true, distro: "gdu", needs: "quiet", build: true, peers: containerd(),
+		takes: "35 min", root: true, distro: "gdu", needs: "quiet", build: true, peers: containerd(),
 		vars:  []variable{program, {"FILESYSTEMS", "ext4,xfs", "those of the nodes"}, {"SCALE", "1", "multiplies the inodes"}},
 		steps: []step{command(bench + "-only ${FILESYSTEMS} -scale ${SCALE} first-answer")},
 	}, {

@@ -111,7 +111,7 @@ func suites() []row {
 		steps: []step{goTest{name: "guest-cgroup-v2", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCgroupV2$", noRace: true}},
 	}, {
 		name: "test-guest-large", about: "On cgroup v2, cleave counts 200 000 files in each of its forms beside pods with little memory, and none is evicted",
-		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
+		takes: "20 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
 		steps: []step{goTest{name: "guest-large", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestLargeTree$", noRace: true}},
 	}, {
 		name: "test-cluster-large", about: "In a cluster by kubeadm, cleave counts two million files in each of its forms beside pods with little memory, and none is evicted",
