@@ -171,7 +171,7 @@ func (n *fullNode) addPods(t *testing.T) {
 	cfg := n.Cleave.Config().Filesystems
 	for i := range manyPods {
 		spec := n.PodSpec(fmt.Sprintf("checkout-worker-7d4b9c6f5-%05d", i))
-		spec.Namespace, spec.UID = "shop", fmt.Sprintf("%08d-1111-2222-3333-444455556666", i)
+		spec.UID = fmt.Sprintf("%08d-1111-2222-3333-444455556666", i)
 		spec.LogDir = filepath.Join(cfg.Logs, "shop_"+spec.Name+"_"+spec.UID)
 		for _, folder := range []string{filepath.Join(cfg.NodeFS, "pods", spec.UID, "volumes", "kubernetes.io~empty-dir", "data"), filepath.Join(spec.LogDir, "app")} {
 			testnode.Must(t, os.MkdirAll(folder, 0o755), os.WriteFile(filepath.Join(folder, "0.log"), make([]byte, 1+i*512), 0o600))

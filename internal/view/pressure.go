@@ -31,6 +31,6 @@ func (s Status) addPressure(out *Lines, now time.Time) {
 	case s.Pressure.Unknown:
 		out.add("NODE", "whether it has DiskPressure is unknown: the API server has not answered")
 	case s.Pressure.on():
-		out.addf("NODE", "has DiskPressure since %s: it takes almost no new pods. The kubelet keeps that for some minutes after a shortage, cleave for seconds after an eviction", clock(*s.Pressure.Since, now))
+		out.addf("NODE", "has DiskPressure since %s: it takes almost no new pods. The kubelet keeps that for some minutes after a shortage; a cleave that evicts reports it for some seconds", clock(*s.Pressure.Since, now))
 	}
 }

@@ -158,7 +158,7 @@ func (t *teller) summary() string {
 	case t.found.Ground == episode.StillThere:
 		return text + " It was the cause, unless the " + t.amount(t.found.Amount) + " in its " + volumes(t.lasting()) + " is old data."
 	case t.found.Role == episode.Suspect && t.found.Ground == episode.Freed:
-		return text + " It was the cause, unless other data on the node has been deleted since."
+		return text + " It may have been the cause, but only if no other data on the node has been deleted since."
 	case t.found.Role == episode.Suspect:
 		return text + " It had " + t.amount(t.found.Amount) + ", a large part of the disk, but something else may have grown more."
 	case t.found.Role == episode.Undecided:
