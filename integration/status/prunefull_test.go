@@ -219,9 +219,10 @@ func TestPruneRestoresTheReserve(t *testing.T) {
 					defer func() { lender.Close(); ended <- err }()
 					err = lender.Borrow(runtime.Goexit)
 				}()
-				if err := <-ended; err != nil {
+				if err = <-ended; errors.Is(err, errors.ErrUnsupported) {
 					t.Skip("this kernel lends nothing:", err)
 				}
+				testnode.Must(t, err)
 			}
 			if n.saysAlone(t, "prune --dry-run", works); n.reserve() == whole {
 				t.Fatal("the reserve was not halved, or a dry run has changed it")

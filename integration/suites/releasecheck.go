@@ -30,7 +30,7 @@ func releaseChecks() []check {
 	return []check{
 		{"lint", nil, "the house rules"},
 		{"test-api", nil, "programs that import a release go on compiling"},
-		{"test-demo", nil, "the README's first command"},
+		{"test-demo", nil, "the README's demo"},
 		{"test-alerts", nil, "each alert"},
 		{"test-oracle", nil, "the rules are the kubelet's"},
 		{"test-long", nil, "released commands and data, all upgrades, and the guide Test split filesystems"},
@@ -48,6 +48,7 @@ func releaseChecks() []check {
 		{"test-torture-snapshotter", vars{"CRASHES": "60"}, "a crash loses no layer"},
 		{"test-cluster-apps", vars{"RUNS": "1"}, "a node that would have had no incident has none"},
 		{"test-cluster-random", vars{"COUNT": "6", "NOPROXY": "3", "CASES": "random-.*"}, "the guide Reclaim and evict: no bystander is worse off"},
+		{"test-e2e-node", vars{"SETUPS": "crio", "SPECS": "KubeletSeparateDiskGC|Summary"}, "Kubernetes' own tests of two disks"},
 		{"test-guest-cgroup-v2", nil, "owners and evictions on cgroup v2"},
 	}
 }
@@ -72,9 +73,10 @@ type releaseCheck struct {
 	sameCode map[string]bool
 }
 
-// code selects the files whose change outdates a result. Tests take commands from the README.
+// code selects the files whose change outdates a result. Tests take commands from the README, and a suite
+// writes outcomes.jsonl.
 func code() []string {
-	return []string{"--", ".", ":!CONTRIBUTING.md", ":!docs/*.md", ":!docs/*.png"}
+	return []string{"--", ".", ":!CONTRIBUTING.md", ":!docs/*.md", ":!docs/*.png", ":!*/outcomes.jsonl"}
 }
 
 // checkRelease runs each check that has no result for this code yet. One that ONLY names runs in any case.

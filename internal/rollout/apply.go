@@ -119,7 +119,8 @@ func (c change) run(ctx context.Context) error {
 	}
 	a.end(outcome, errors.Join(err, unfinished))
 	a.Outcome += replaced
-	return errors.Join(err, unfinished, c.markEvicted(a), a.write(c.dir), drop(filepath.Join(c.dir, next)), c.markRepair(false))
+	charged := c.mark(chargedFile, "", errors.Is(err, errNotTogether))
+	return errors.Join(err, unfinished, c.markEvicted(a), charged, a.write(c.dir), drop(filepath.Join(c.dir, next)), c.markRepair(false))
 }
 
 // spec is that of the version that the node has, if it has one.

@@ -53,8 +53,6 @@ type attempt struct {
 	Began bool `json:"began,omitempty"`
 	// Outcome is a sentence about the end.
 	Outcome string `json:"outcome,omitempty"`
-	// Charged says that it is blocked after it may have charged disruption budgets.
-	Charged bool `json:"charged,omitempty"`
 	// Reported says that the node's lease has the outcome.
 	Reported bool `json:"reported,omitempty"`
 }
@@ -66,7 +64,7 @@ func (a attempt) mends() bool { return strings.HasSuffix(a.Of, mendMark) }
 func (a *attempt) end(outcome string, err error) {
 	if a.State, a.Outcome = done, outcome; err != nil {
 		u, _ := errors.AsType[unchanged](err)
-		a.State, a.Outcome, a.Charged = cmp.Or(u.state, failed), err.Error(), errors.Is(err, errNotTogether)
+		a.State, a.Outcome = cmp.Or(u.state, failed), err.Error()
 	}
 }
 

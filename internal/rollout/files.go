@@ -45,6 +45,8 @@ const (
 	repairFile = "repair"
 	// evictedFile has [attempt.Of] of a change that has evicted pods, and is blocked all the same.
 	evictedFile = "evicted"
+	// chargedFile is empty, and says that the last change was blocked after it may have charged disruption budgets.
+	chargedFile = "charged"
 	// previousFile has the checksum of the program that the node had before the current one.
 	previousFile = "previous"
 )

@@ -71,7 +71,7 @@ func (p pod) leave(ctx context.Context) error {
 	if err == nil && hasVersion(p.dir, current) {
 		a, err = p.reconcile(ctx, false)
 	}
-	for pause := firstPause; err == nil && hasVersion(p.dir, current); pause = min(2*pause, longestPauseAfter(a)) {
+	for pause := firstPause; err == nil && hasVersion(p.dir, current); pause = min(2*pause, p.longestPause()) {
 		s := a.state()
 		if s.Ready() { // not while the proxy is there
 			s = gateway.Rollout{State: gateway.Blocked, Message: a.Outcome}

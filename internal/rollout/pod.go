@@ -98,7 +98,7 @@ func (p pod) stateAfter(ctx context.Context, a attempt) (s gateway.Rollout, long
 	s = a.state()
 	switch {
 	case s.State == gateway.Blocked:
-		return s, longestPauseAfter(a)
+		return s, p.longestPause()
 	case p.check == nil || s.State != gateway.Done && s.State != gateway.Undone:
 		return s, 0
 	}
@@ -118,9 +118,9 @@ func (p pod) stateAfter(ctx context.Context, a attempt) (s gateway.Rollout, long
 	return s, longestMendPause
 }
 
-// longestPauseAfter is for an attempt that was blocked.
-func longestPauseAfter(a attempt) time.Duration {
-	if a.Charged {
+// longestPause is for a node that is blocked.
+func (p pod) longestPause() time.Duration {
+	if _, err := os.Stat(filepath.Join(p.dir, chargedFile)); err == nil {
 		return longestChargedPause
 	}
 	return longestBlockedPause
