@@ -486,7 +486,7 @@ func TestReadOnlyDiskIsGivenUp(t *testing.T) {
 	if n.disks.HasLeft() {
 		t.Fatal("there is no way back, although nothing was deleted")
 	}
-	layers := filepath.Join(n.layout.Root, "io.containerd.snapshotter.v1.overlayfs")
+	layers := filepath.Join(n.layout.Root, "io.containerd.snapshotter.v1.overlayfs.cleave-old") // it is deleted late
 	n.sh(`mkdir -p "$1"; chattr +i "$1"`, layers)
 	err := n.disks.Abandon(t.Context(), planned)
 	n.sh(`chattr -i "$1"`, layers)

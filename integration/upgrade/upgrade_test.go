@@ -262,8 +262,10 @@ func (n *rollout) known() known {
 	}
 	n.ask(&timeline, "timeline")
 	for _, e := range timeline.Events {
-		// A start is that of a process that runs now, and no stored record. A release may show a request only as its eviction.
-		if e.What != "started" && e.What != "requested" {
+		if e.What == "requested" { // a release shows that as an eviction, also if something else has ended the pod first
+			e.What = "evicted"
+		}
+		if e.What != "started" { // that is of a process that runs now, and no stored record
 			k.recorded[fmt.Sprintf("event %s %s %s %s", e.What, e.Pod, e.UID, e.At.UTC().Format(time.RFC3339Nano))] = true
 		}
 	}
