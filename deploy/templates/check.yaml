@@ -61,6 +61,8 @@ spec:
       tolerations:
         - {key: node-role.kubernetes.io/control-plane, operator: Exists}
         - {key: CriticalAddonsOnly, operator: Exists}
+        # The roll-out that this upgrade withdraws may have cordoned the only node that it can run on.
+        - {key: node.kubernetes.io/unschedulable, operator: Exists}
         {{- range $v.tolerations }}
         {{- if .key }}
         - {{ toJson . }}
