@@ -21,11 +21,19 @@ var forwarding = map[string]string{
 	"agent/view/gateway": "internal/api/gateway", "agent/view/history": "internal/assessment/history", "agent/view/report": "internal/view/webpage",
 }
 
+// regrouped has the paths that those other packages had in adbd1ce5.
+var regrouped = map[string]string{
+	"agent/logger": "internal/logger", "agent/page": "internal/page", "agent/wait": "internal/wait",
+	"agent/view/gateway": "internal/gateway", "agent/view/history": "internal/history", "agent/view/report": "internal/report",
+}
+
 // onlyMoved says whether a change in a package is no more than a type that has become an alias. apidiff
 // does not follow an alias into another package.
 func onlyMoved(path, change string) bool {
-	for from, to := range forwarding {
-		change = strings.ReplaceAll(change, module+to+".", module+from+".")
+	for _, paths := range []map[string]string{forwarding, regrouped} {
+		for from, to := range paths {
+			change = strings.ReplaceAll(change, module+to+".", module+from+".")
+		}
 	}
 	_, types, _ := strings.Cut(strings.ReplaceAll(change, module+path+".", ""), ": changed from ")
 	before, after, ok := strings.Cut(types, " to ")
