@@ -16,23 +16,28 @@ import (
 
 // forwarding packages keep the API that they had in bef757a6, by aliases for the types of these other packages. Their
 // doc comments let any program import them, or a released signature exposes their types.
-var forwarding = map[string]string{
-	"agent/control": "internal/api", "agent/logger": "internal/daemon/logger", "agent/page": "internal/lib/termtext", "agent/wait": "internal/lib/wait",
-	"agent/view/gateway": "internal/api/gateway", "agent/view/history": "internal/assessment/history", "agent/view/report": "internal/view/webpage",
+var forwarding = map[string]targets{
+	"agent/control":      {"internal/api", []string{"internal/api"}},
+	"agent/logger":       {"internal/logger", []string{"internal/daemon/logger"}},
+	"agent/page":         {"internal/page", []string{"internal/lib/termtext"}},
+	"agent/wait":         {"internal/wait", []string{"internal/lib/wait"}},
+	"agent/view/gateway": {"internal/gateway", []string{"internal/api/gateway"}},
+	"agent/view/history": {"internal/history", []string{"internal/assessment/history", "internal/assessment/history/archive"}},
+	"agent/view/report":  {"internal/report", []string{"internal/view/webpage"}},
 }
 
-// regrouped has the paths that those other packages had in adbd1ce5.
-var regrouped = map[string]string{
-	"agent/logger": "internal/logger", "agent/page": "internal/page", "agent/wait": "internal/wait",
-	"agent/view/gateway": "internal/gateway", "agent/view/history": "internal/history", "agent/view/report": "internal/report",
+// targets are the package to which one has forwarded in adbd1ce5, and those to which it does now.
+type targets struct {
+	released string
+	now      []string
 }
 
 // onlyMoved says whether a change in a package is no more than a type that has become an alias. apidiff
 // does not follow an alias into another package.
 func onlyMoved(path, change string) bool {
-	for _, paths := range []map[string]string{forwarding, regrouped} {
-		for from, to := range paths {
-			change = strings.ReplaceAll(change, module+to+".", module+from+".")
+	for from, to := range forwarding {
+		for _, target := range append([]string{to.released}, to.now...) {
+			change = strings.ReplaceAll(change, module+target+".", module+from+".")
 		}
 	}
 	_, types, _ := strings.Cut(strings.ReplaceAll(change, module+path+".", ""), ": changed from ")
@@ -40,13 +45,22 @@ func onlyMoved(path, change string) bool {
 	return ok && before == after
 }
 
-// behindAliases picks the changes of a target that show through the package that forwards to it: those of fields and
-// methods, and of the names that apidiff has not found unchanged in that package.
-func behindAliases(forwarder, target string) string {
-	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(target)), func(change string) bool {
-		name, _, _ := strings.Cut(change, ":")
-		return !strings.Contains(name, ".") && !strings.Contains(forwarder, name+":")
+// behindAliases picks the changes of a target that show through the package that forwards to it: those of the types that
+// are aliases for the target's, with their fields and methods, and of the constants of those types.
+func behindAliases(forwarder, target, changes string) string {
+	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(changes)), func(change string) bool {
+		name := regexp.MustCompile(`\w+`).FindString(change)
+		return !regexp.MustCompile(`(?m)^- ` + name + `: changed from \S+ to ` + regexp.QuoteMeta(module+target) + `\.\w+$`).MatchString(forwarder)
 	}), "")
+}
+
+func TestBehindAliases(t *testing.T) {
+	t.Parallel()
+	const forwarder = "- Page: changed from Page to " + module + "internal/a.Page\n- Tile: changed from Tile to " + module + "internal/b.Tile\n"
+	const shown = "- Page.Title: removed\n- (*Page).Write: removed\n- Page: old is comparable, new is not\n"
+	if got := behindAliases(forwarder, "internal/a", shown+"- Tile: removed\n- Other.Name: removed\n"); got != shown {
+		t.Errorf("got:\n%s", got)
+	}
 }
 
 func TestOnlyMoved(t *testing.T) {
@@ -107,8 +121,12 @@ func TestAPIDiff(t *testing.T) {
 					api := filepath.Join(t.TempDir(), "api")
 					apidiff(t, sources, "-w", api, module+path)
 					changes := apidiff(t, "..", "-incompatible", api, module+path)
-					if target, ok := forwarding[path]; ok {
-						changes += behindAliases(changes, apidiff(t, "..", "-allow-internal", "-incompatible", api, module+target))
+					to, forwarder := forwarding[path], changes
+					if _, err := os.Stat(filepath.Join(sources, to.released)); err == nil && to.now != nil {
+						apidiff(t, sources, "-allow-internal", "-w", api, module+to.released)
+					}
+					for _, target := range to.now {
+						changes += behindAliases(forwarder, target, apidiff(t, "..", "-allow-internal", "-incompatible", api, module+target))
 					}
 					for change := range strings.Lines(changes) {
 						if change = strings.TrimSpace(change); number.MatchString(change) || onlyMoved(path, change) {

@@ -38,10 +38,27 @@ const (
 )
 
 type (
-	Disk    = gateway.Disk
 	Rollout = gateway.Rollout
 	State   = gateway.State
 )
+
+// Disk has the fields that [gateway.Disk] was released with. That type has gained a list, and can no longer be compared.
+type Disk struct {
+	Device         string   `json:"device"`
+	Holds          string   `json:"holds"`
+	Inodes         bool     `json:"inodes,omitempty"`
+	Available      uint64   `json:"available"`
+	Capacity       uint64   `json:"capacity"`
+	Threshold      uint64   `json:"threshold,omitempty"`
+	Room           float64  `json:"room"`
+	Short          bool     `json:"short,omitempty"`
+	Largest        string   `json:"largest,omitempty"`
+	ShortInSeconds *float64 `json:"shortInSeconds,omitempty"`
+	Grower         string   `json:"grower,omitempty"`
+	Stuck          bool     `json:"stuck,omitempty"`
+	Failing        bool     `json:"failing,omitempty"`
+	HeldPods       int      `json:"heldPods,omitempty"`
+}
 
 // Attached calls [gateway.Attached].
 func Attached(ctx context.Context, stdin io.Reader) (_ context.Context, token string, _ error) {
