@@ -70,7 +70,7 @@ resources:
   requests: {cpu: 5m}
   limits: {memory: 64Mi}
 # The memory of the container cleave, without the proxy. Empty: config.memory.limit (128Mi by default) and 64Mi for the kernel's
-# caches, or 1Gi if that limit is 0.
+# caches, or 1Gi if that limit is 0. A value below that sum has no effect.
 daemonMemoryLimit: ""
 
 # A PodMonitor and a PrometheusRule for the Prometheus operator, and a ConfigMap for Grafana's sidecar.

@@ -94,8 +94,10 @@ spec:
           {{- $heap := include "cleave.mebibytes" (dig "limit" "128Mi" ($config.memory | default dict)) | int }}
           {{- /* With --reuse-values these two are the defaults of an older chart, which did not request that memory. */}}
           {{- $older := and (eq (toString .Values.daemonMemoryLimit) "1Gi") (eq (toString ($requests.requests).memory) "32Mi") }}
+          {{- /* Below Go's soft limit the kernel would kill the daemon before it collects its garbage. */}}
+          {{- $tooLow := and (gt $heap 0) (lt (include "cleave.mebibytes" .Values.daemonMemoryLimit | int) (add $heap 64)) }}
           # Memory for Go's soft limit and the kernel's caches; storage for the state files and the log.
-          resources: {{- include "cleave.resources" (dict "given" $requests "memory" (ternary 1024 (add $heap 64) (eq $heap 0)) "exact" (ternary "" .Values.daemonMemoryLimit $older) "storage" 96) | nindent 12 }}
+          resources: {{- include "cleave.resources" (dict "given" $requests "memory" (ternary 1024 (add $heap 64) (eq $heap 0)) "exact" (ternary "" .Values.daemonMemoryLimit (or $older $tooLow)) "storage" 96) | nindent 12 }}
           securityContext:
             runAsUser: 0
             runAsGroup: 0

@@ -166,6 +166,7 @@ func TestContainersRequestWhatTheyMayUse(t *testing.T) {
 		"proxy: true":                          "128Mi 64Mi",
 		"daemonMemoryLimit: null":              "192Mi 64Mi",
 		"daemonMemoryLimit: 1Gi":               "1Gi 64Mi",
+		"daemonMemoryLimit: 128Mi":             "192Mi 64Mi",
 		"resources: null":                      "192Mi 64Mi",
 		"config: {memory: null}":               "192Mi 64Mi",
 		"config: {memory: {limit: 512Mi}}":     "576Mi 64Mi",
@@ -174,6 +175,8 @@ func TestContainersRequestWhatTheyMayUse(t *testing.T) {
 		"config: {memory: {limit: 268435456}}": "320Mi 64Mi",
 		"config: {memory: {limit: 0}}":         "1Gi 64Mi",
 		"{daemonMemoryLimit: 2Gi, config: {memory: {limit: 1Gi}}}":               "2Gi 64Mi",
+		"{daemonMemoryLimit: 128Mi, config: {memory: {limit: 64Mi}}}":            "128Mi 64Mi",
+		"{daemonMemoryLimit: 128Mi, config: {memory: {limit: 0}}}":               "128Mi 64Mi",
 		"resources: {requests: {memory: 256Mi}}":                                 "256Mi 256Mi",
 		"resources: {limits: {memory: 96Mi, ephemeral-storage: 1Mi, cpu: 100m}}": "192Mi 96Mi",
 	} {
