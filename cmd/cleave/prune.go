@@ -87,10 +87,14 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 			plan.Problems = append(plan.Problems, err.Error())
 		}
 	}
+	var unable error
+	if o.yes && !o.dryRun && len(plan.Items) == 0 && pruner.Reclaimer.Files.Down != nil {
+		unable = errors.New("nothing was deleted, because the runtime does not answer: start it, and run this again")
+	}
 	if *o.output == "text" {
 		// With --yes the output may be a file on the full disk.
 		if err := plan.WritePlan(out, o.verbose); err != nil && !o.yes || len(plan.Items) == 0 {
-			return err
+			return errors.Join(err, unable)
 		}
 	}
 	if o.dryRun || !o.yes && !o.confirmed(cmd) {
@@ -100,7 +104,7 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 		})
 	}
 	err := pruner.Run(ctx, plan)
-	return errors.Join(err, o.output.write(cmd, plan, func() error { return plan.WriteOutcome(out, o.verbose) }))
+	return errors.Join(err, unable, o.output.write(cmd, plan, func() error { return plan.WriteOutcome(out, o.verbose) }))
 }
 
 // confirmed asks the person at the terminal, if there is one who has seen the plan.
