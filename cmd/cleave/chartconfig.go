@@ -28,6 +28,14 @@ func withChartPod(ofNode config.Config) (config.Config, error) {
 	return withChart(text, ofNode)
 }
 
+// keepingAsChartPod adds the images that the chart's pod keeps, so that a command counts no more as garbage than prune deletes.
+func keepingAsChartPod(ofNode config.Config) (config.Config, error) {
+	if cfg, err := withChartPod(ofNode); err == nil { // otherwise prune refuses, and says why
+		ofNode.Images.Keep = cfg.Images.Keep
+	}
+	return ofNode, nil
+}
+
 // withChart is [chartConfig] with the control socket of the chart's pod, so that a prune appears in its timeline.
 func withChart(sent []byte, ofNode config.Config) (config.Config, error) {
 	socket, runs := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path())

@@ -49,7 +49,9 @@ type looker struct {
 
 // lookFlags adds the flags of such a command, and the further ones that are named.
 func lookFlags(cmd *cobra.Command, more ...string) *looker {
-	return &looker{settings: settingsFlags(cmd, append(more, "control", "runtime-endpoint")...)}
+	s := settingsFlags(cmd, append(more, "control", "runtime-endpoint")...)
+	s.chart = keepingAsChartPod
+	return &looker{settings: s}
 }
 
 // reach returns who answers.
