@@ -71,9 +71,9 @@ func benchmarks() []row {
 		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk",
 		takes: "minutes", root: true,
 		steps: []step{goBench{packages: "./fsstats/walk", flags: "-bench ^BenchmarkAgainstContainerd$ -benchtime 15x", figures: []figure{
-			{"BenchmarkAgainstContainerd", "containerd-ns/inode", 1, "walk.containerd %.0f ns"},
-			{"BenchmarkAgainstContainerd", "ratio-1-worker", 1, "walk.one_worker.ratio %.3f ratio"},
-			{"BenchmarkAgainstContainerd", "ratio-2-workers", 1, "walk.two_workers.ratio %.3f ratio"},
+			{"BenchmarkAgainstContainerd", "containerd-ns/inode", "walk.containerd %.0f ns"},
+			{"BenchmarkAgainstContainerd", "ratio-1-worker", "walk.one_worker.ratio %.3f ratio"},
+			{"BenchmarkAgainstContainerd", "ratio-2-workers", "walk.two_workers.ratio %.3f ratio"},
 		}}},
 	}, {
 		name: "bench-snapshotter", about: "What the split snapshotter costs and gains beside overlayfs",

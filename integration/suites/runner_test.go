@@ -169,23 +169,20 @@ func TestFigure(t *testing.T) {
 	const output = `goos: linux
 BenchmarkOne-2      	     100	   1500000 ns/op	    250 ns-for-pods	  4096 B/op
 BenchmarkOneMore    	     100	         7 ns/op
-BenchmarkCases/small-2   	  5	  20 ns/op	  900 steps/min
-BenchmarkCases/large-2   	  5	  90 ns/op	  300 steps/min
 `
 	for _, tc := range []struct {
 		name   string
 		figure figure
 		want   string // empty for an error
 	}{
-		{"first column", figure{"BenchmarkOne", "ns/op", 1e6, "one.ms %.1f ms"}, "BENCH one.ms 1.5 ms\n"},
-		{"last column", figure{"BenchmarkOne", "B/op", 1, "one.bytes %.0f bytes"}, "BENCH one.bytes 4096 bytes\n"},
-		{"one core", figure{"BenchmarkOneMore", "ns/op", 1, "more %.0f ns"}, "BENCH more 7 ns\n"},
-		{"cases", figure{"BenchmarkCases", "steps/min", 1, "steps %.0f steps"}, "BENCH steps.small 900 steps\nBENCH steps.large 300 steps\nBENCH steps 300 steps\n"},
-		{"missing", figure{"BenchmarkOne", "steps/min", 1, "steps %.0f steps"}, ""},
+		{"first column", figure{"BenchmarkOne", "ns/op", "one.ns %.0f ns"}, "BENCH one.ns 1500000 ns\n"},
+		{"last column", figure{"BenchmarkOne", "B/op", "one.bytes %.0f bytes"}, "BENCH one.bytes 4096 bytes\n"},
+		{"one core", figure{"BenchmarkOneMore", "ns/op", "more %.0f ns"}, "BENCH more 7 ns\n"},
+		{"missing", figure{"BenchmarkOne", "steps/min", "steps %.0f steps"}, ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			if got, err := tc.figure.lines(output); got != tc.want || (err != nil) != (tc.want == "") {
+			if got, err := tc.figure.line(output); got != tc.want || (err != nil) != (tc.want == "") {
 				t.Errorf("got %q, %v; want %q", got, err, tc.want)
 			}
 		})

@@ -169,11 +169,9 @@ type goBench struct {
 	figures         []figure
 }
 
-// A figure is one result of a Go benchmark. If that has cases, each gets a line with its name, and
-// the figure is the least of them.
+// A figure is one result of a Go benchmark.
 type figure struct {
 	benchmark, unit string
-	divisor         float64
 	format          string // NAME %f UNIT
 }
 
@@ -184,8 +182,8 @@ func (b goBench) run(ctx context.Context, j *job) error {
 		return err
 	}
 	for _, f := range b.figures {
-		lines, missing := f.lines(out.String())
-		fmt.Fprint(j.out, lines)
+		line, missing := f.line(out.String())
+		fmt.Fprint(j.out, line)
 		err = errors.Join(err, missing)
 	}
 	if err != nil {
@@ -194,25 +192,15 @@ func (b goBench) run(ctx context.Context, j *job) error {
 	return err
 }
 
-// lines picks the figure from the output of go test.
-func (f figure) lines(output string) (string, error) {
-	result := regexp.MustCompile(`(?m)^` + f.benchmark + `(?:/(\S+?))?(?:-\d+)?[ \t].*[ \t](\S+) ` + regexp.QuoteMeta(f.unit) + `(?:[ \t]|$)`)
-	name, format, _ := strings.Cut(f.format, " ")
-	var lines strings.Builder
-	var values []float64
-	for _, m := range result.FindAllStringSubmatch(output, -1) {
-		value, err := strconv.ParseFloat(m[2], 64)
-		if err != nil {
-			return "", fmt.Errorf("read %s of %s: %w", f.unit, f.benchmark, err)
-		}
-		values = append(values, value/f.divisor)
-		if m[1] != "" {
-			fmt.Fprintf(&lines, "BENCH %s.%s "+format+"\n", name, m[1], value/f.divisor)
-		}
-	}
-	if len(values) == 0 {
+// line picks the figure from the output of go test.
+func (f figure) line(output string) (string, error) {
+	m := regexp.MustCompile(`(?m)^` + f.benchmark + `(?:-\d+)?[ \t].*[ \t](\S+) ` + regexp.QuoteMeta(f.unit) + `(?:[ \t]|$)`).FindStringSubmatch(output)
+	if m == nil {
 		return "", fmt.Errorf("%s reported no %s", f.benchmark, f.unit)
 	}
-	fmt.Fprintf(&lines, "BENCH %s "+format+"\n", name, slices.Min(values))
-	return lines.String(), nil
+	value, err := strconv.ParseFloat(m[1], 64)
+	if err != nil {
+		return "", fmt.Errorf("read %s of %s: %w", f.unit, f.benchmark, err)
+	}
+	return fmt.Sprintf("BENCH "+f.format+"\n", value), nil
 }
