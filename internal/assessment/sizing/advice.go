@@ -134,7 +134,7 @@ func (p *planner) advise(w *workload, pod *nextPod) Advice {
 	}
 	if w.usage == nil {
 		if w.evicted {
-			a.Notes = []string{"it was evicted, and the kubelet has not recorded how much it had. Ask again while a pod of it runs"}
+			a.Notes = []string{"it was evicted, but the kubelet's message leaves out emptyDirs, and containers within their requests. Ask again while a pod of it runs"}
 		}
 		return a
 	}
