@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -67,7 +68,7 @@ folder.`,
 	cmd.Flags().BoolVar(&offline, "offline", false, "write files and enable units only; the node's first boot checks the install")
 	cmd.Flags().StringVar(&root, "root", "/", "with --offline: the root `folder` of the node")
 	cmd.Flags().BoolVar(&firstBoot, "first-boot", false, "check an offline install, and uninstall it if the node does not work; its unit runs this")
-	ignorePressure := ignorePressureFlag(cmd)
+	ignorePressure, verbose := ignorePressureFlag(cmd), verboseFlag(cmd)
 	cmd.MarkFlagsMutuallyExclusive("resume", "revert", "first-boot")
 	cmd.MarkFlagsMutuallyExclusive("offline", "first-boot")
 	cmd.MarkFlagsMutuallyExclusive("snapshotter", "images")
@@ -109,7 +110,7 @@ folder.`,
 		if err != nil {
 			return err
 		}
-		return showAndRun(cmd, in, plan, yes)
+		return showAndRun(cmd, in, plan, yes, *verbose)
 	}
 	return cmd
 }
@@ -157,11 +158,19 @@ func ignorePressureFlag(cmd *cobra.Command) func(*nodeinstall.Installer) {
 	}
 }
 
+func verboseFlag(cmd *cobra.Command) *bool {
+	return cmd.Flags().BoolP("verbose", "v", false, "also show the text of cleave's own units")
+}
+
 // showAndRun prints a plan, and runs it with --yes.
-func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan, yes bool) error {
+func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan, yes, verbose bool) error {
 	notes, refused := in.CheckSteps(cmd.Context(), plan.Steps)
 	plan.Notes = append(plan.Notes, notes...)
-	if err := cmp.Or(plan.Write(cmd.OutOrStdout()), refused); err != nil {
+	write := plan.WriteBrief
+	if verbose {
+		write = plan.Write
+	}
+	if err := cmp.Or(write(cmd.OutOrStdout()), refused); err != nil {
 		return sayDone(cmd, err)
 	}
 	if !yes {
@@ -170,7 +179,13 @@ func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a step may end the pod or the session that shows the output
 	fmt.Fprintln(cmd.OutOrStdout(), "\nRunning these steps:")
-	return sayDone(cmd, in.Run(cmd.Context(), plan))
+	err := in.Run(cmd.Context(), plan)
+	for _, note := range plan.Notes {
+		if err == nil && strings.HasPrefix(note, nodeinstall.Warning) { // the steps have pushed it off the screen
+			fmt.Fprintln(cmd.OutOrStdout(), note+".")
+		}
+	}
+	return sayDone(cmd, err)
 }
 
 // sayDone ends the output of a run.

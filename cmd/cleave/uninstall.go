@@ -49,7 +49,7 @@ not create.`,
 	cmd.Flags().BoolVar(&restart, "restart-pods", false, "restart the pods that use the split snapshotter")
 	cmd.Flags().BoolVar(&ignoreBudgets, "ignore-budgets", false, "with --restart-pods, also those whose disruption budgets refuse")
 	cmd.Flags().BoolVar(&withoutDisk, "without-disk", false, "give up a disk that is dead or not mounted, with its images and containers")
-	ignorePressure := ignorePressureFlag(cmd)
+	ignorePressure, verbose := ignorePressureFlag(cmd), verboseFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		_, configured, err := s.loadForInstall()
 		if err != nil {
@@ -103,7 +103,7 @@ not create.`,
 				plan.Notes = append(plan.Notes, note)
 			}
 		}
-		if err := showAndRun(cmd, in, plan, yes); err != nil || !purge || !yes {
+		if err := showAndRun(cmd, in, plan, yes, *verbose); err != nil || !purge || !yes {
 			return err
 		}
 		return in.Purge(cmd.Context(), false)

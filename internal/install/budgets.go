@@ -31,6 +31,7 @@ func (i *Installer) CheckBudgets(ctx context.Context, pods []Pod, charge bool) (
 const uncheckedBudgets = "disruption budgets are not checked: "
 
 func checkBudgets(ctx context.Context, api *kube.Client, pods []Pod, charge bool) (note string, _ error) {
+	silent := false
 	ask := func(question func(Pod) error) error {
 		var refused []string
 		for _, p := range pods {
@@ -41,7 +42,7 @@ func checkBudgets(ctx context.Context, api *kube.Client, pods []Pod, charge bool
 			if _, answered := errors.AsType[*apierrors.StatusError](err); apierrors.IsTooManyRequests(err) {
 				refused = append(refused, p.String())
 			} else if err != nil && !answered {
-				note = uncheckedBudgets + err.Error()
+				note, silent = uncheckedBudgets+err.Error(), true
 				break
 			} else if err != nil && !apierrors.IsNotFound(err) {
 				note = fmt.Sprintf("the disruption budget of pod %s is not checked: %v", p, err)
@@ -53,7 +54,7 @@ func checkBudgets(ctx context.Context, api *kube.Client, pods []Pod, charge bool
 		return ctx.Err()
 	}
 	err := ask(func(p Pod) error { return api.MayEvictPod(ctx, p.Namespace, p.Name, p.UID, 1) })
-	if err == nil && charge && !strings.HasPrefix(note, uncheckedBudgets) {
+	if err == nil && charge && !silent {
 		err = ask(func(p Pod) error { return api.ReserveDisruption(ctx, p.Namespace, p.Name) })
 		if errors.Is(err, ErrBudget) {
 			err = fmt.Errorf("%w, together with the node's other pods. Those count against their budgets for two minutes", err)

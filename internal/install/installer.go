@@ -35,6 +35,9 @@ const stateName = "install"
 // measures (KSS-1).
 const crioEndpoint = "unix:///var/run/crio/crio.sock"
 
+// Warning begins a note of a plan about something that can stop pods.
+const Warning = "WARNING: "
+
 // Options are the wanted result.
 type Options struct {
 	// Mode is cri, crio or observe.
@@ -188,6 +191,9 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		w.Endpoint = crioEndpoint
 		if names := cgroupagents.Running(); len(names) > 0 {
 			w.Notes = append(w.Notes, cgroupagents.Warning(names)+". To avoid that, "+cgroupagents.Remedy)
+		}
+		if kubelet.UsesKubeadm("/") {
+			w.Notes = append(w.Notes, "kubeadm will find two runtimes here, so give its join and reset --cri-socket "+crioEndpoint)
 		}
 	}
 	if o.Split || o.Redirect || move != nil {

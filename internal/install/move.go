@@ -266,7 +266,7 @@ func (i *Installer) examineMove(ctx context.Context, l disks.Layout, m *plannedM
 	}
 	for _, d := range []disks.Disk{l.Images, l.Containers} {
 		if mountpoint := mountedByHand(ctx, d); mountpoint != "" {
-			m.notes = append(m.notes, "WARNING: neither /etc/fstab nor a unit mounts "+mountpoint+". After a boot no pod starts until it is mounted")
+			m.notes = append(m.notes, Warning+"neither /etc/fstab nor a unit mounts "+mountpoint+". After a boot no pod starts until it is mounted")
 		}
 	}
 	return i.checkRoomFor(ctx, move, pruneRemedy)
@@ -351,7 +351,7 @@ func (i *Installer) weaknesses(mode config.Mode) []string {
 	notes := []string{weakness(i.cfg) + ". `" + MoveCommand(i.cfg) + "` does better"}
 	evicts := i.cfg.Reclaim.Evicts() && mode != config.ModeObserve
 	if !evicts && !sameFilesystem(s.ContainerRoot, s.ImageRoot) && !sameFilesystem(s.ContainerRoot, i.cfg.Filesystems.NodeFS) {
-		notes = append(notes, "WARNING: nothing evicts a pod that fills the disk of "+s.ContainerRoot+", and the writes of all other pods then fail. Set reclaim.enabled and reclaim.evict")
+		notes = append(notes, Warning+"nothing evicts a pod that fills the disk of "+s.ContainerRoot+", and the writes of all other pods then fail. Set reclaim.enabled and reclaim.evict")
 	}
 	return notes
 }

@@ -77,7 +77,7 @@ func (i *Installer) undoInOutage(o disks.Outage) (install.Plan, error) {
 	if last.Do = append(last.Do, action(disksRecover)); !o.Moved {
 		return p, nil
 	}
-	p.Notes = append(p.Notes, "WARNING: "+loss(o.Layout), "the first step can't be undone: if a later one fails, run the command again")
+	p.Notes = append(p.Notes, Warning+loss(o.Layout), "the first step can't be undone: if a later one fails, run the command again")
 	if o.Layout.Split() {
 		p.Steps = append(p.Steps, transaction.Step{Title: "delete the split snapshotter's layers on the remaining disk", Do: []transaction.Action{action(disksTidy)}})
 	}

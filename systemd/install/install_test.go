@@ -51,6 +51,15 @@ func TestInAndOut(t *testing.T) {
 			if !strings.Contains(shown.String(), "+++ b/") || !strings.Contains(shown.String(), "systemctl restart "+f.Service) {
 				t.Errorf("the plan does not show what it does:\n%s", &shown)
 			}
+			var brief strings.Builder
+			if err := p.WriteBrief(&brief); err != nil || strings.Contains(brief.String(), "+WatchdogSec") || !strings.Contains(shown.String(), "+WatchdogSec") {
+				t.Errorf("only the whole plan should have the text of cleave's units (%v):\n%s", err, &brief)
+			}
+			for file := range s.changed {
+				if !strings.Contains(brief.String(), "+++ b/"+file) {
+					t.Errorf("the brief plan lacks the change of %s:\n%s", file, &brief)
+				}
+			}
 			if err := n.installer().Run(t.Context(), p); err != nil {
 				t.Fatal(err)
 			}

@@ -485,7 +485,12 @@ func (p *planner) kubelet(w Wish) error {
 }
 
 // Write shows a plan: each file as a diff, each action on a line.
-func (p Plan) Write(w io.Writer) error {
+func (p Plan) Write(w io.Writer) error { return p.write(w, true) }
+
+// WriteBrief is [Plan.Write] without the text of cleave's own units, which is most of a plan.
+func (p Plan) WriteBrief(w io.Writer) error { return p.write(w, false) }
+
+func (p Plan) write(w io.Writer, withUnits bool) error {
 	var b strings.Builder
 	n := 0
 	for _, s := range p.Steps {
@@ -494,7 +499,7 @@ func (p Plan) Write(w io.Writer) error {
 		}
 		n++
 		fmt.Fprintf(&b, "%d. %s\n", n, s.Title)
-		if s.Edit != nil {
+		if s.Edit != nil && (withUnits || !isOwnUnit(*s.Edit)) {
 			b.WriteString(showEdit(*s.Edit))
 		}
 		for _, a := range s.Do {
@@ -508,6 +513,10 @@ func (p Plan) Write(w io.Writer) error {
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+func isOwnUnit(e transaction.Edit) bool {
+	return filepath.Dir(e.Path) == systemd.AdminDir && strings.HasPrefix(filepath.Base(e.Path), "cleave") && (e.Before == nil || e.After == nil)
 }
 
 func showAction(a transaction.Action) string {
