@@ -13,8 +13,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"text/tabwriter"
 	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 )
 
 // A check is a row that has to pass before a release.
@@ -68,7 +72,8 @@ type releaseCheck struct {
 	runner
 	dir    string
 	commit string
-	record []attempt
+	mu     sync.Mutex
+	record []attempt // guarded by mu while checks run
 	// sameCode says of each commit in the record whether it differs from this one only in documents.
 	sameCode map[string]bool
 }
@@ -98,12 +103,11 @@ func (r runner) checkRelease(ctx context.Context, checks []check) error {
 	if err := c.open(ctx); err != nil {
 		return err
 	}
-	for _, one := range checks {
-		if ctx.Err() == nil && chosen(one.row) && (r.getenv("ONLY") != "" || len(c.attempts(one, true)) == 0) {
-			if err := c.run(ctx, one); err != nil {
-				return err
-			}
-		}
+	due := slices.DeleteFunc(slices.Clone(checks), func(one check) bool {
+		return !chosen(one.row) || r.getenv("ONLY") == "" && len(c.attempts(one, true)) > 0
+	})
+	if err := c.runAll(ctx, due); err != nil {
+		return err
 	}
 	var summary bytes.Buffer
 	err = c.summarize(io.MultiWriter(r.out, &summary), checks)
@@ -180,12 +184,36 @@ func (c *releaseCheck) attempts(one check, sameCode bool) []attempt {
 	return slices.DeleteFunc(slices.Clone(c.record), func(a attempt) bool { return a.Row != one.row || c.sameCode[a.Commit] != sameCode })
 }
 
-// run records a check's result, unless it is interrupted. The error is not the check's.
-func (c *releaseCheck) run(ctx context.Context, one check) error {
-	w, err := c.find(one.row)
-	if err != nil {
-		return err
+// runAll starts the checks in order: each alone, but two at a time of those that mostly wait.
+func (c *releaseCheck) runAll(ctx context.Context, checks []check) error {
+	const whole = 2
+	machine := semaphore.NewWeighted(whole)
+	running, ctx := errgroup.WithContext(ctx)
+	for _, one := range checks {
+		w, err := c.find(one.row)
+		if err != nil {
+			return errors.Join(err, running.Wait())
+		}
+		share := int64(whole)
+		if w.waits {
+			share = 1
+		}
+		if machine.Acquire(ctx, share) != nil {
+			break
+		}
+		running.Go(func() error {
+			err := c.run(ctx, one, w)
+			if err == nil { // after an error no further check starts
+				machine.Release(share)
+			}
+			return err
+		})
 	}
+	return running.Wait()
+}
+
+// run records a check's result, unless it is interrupted. The error is not the check's.
+func (c *releaseCheck) run(ctx context.Context, one check, w row) error {
 	log, err := os.Create(filepath.Join(c.dir, one.row+".log"))
 	if err != nil {
 		return err
@@ -217,6 +245,8 @@ func (c *releaseCheck) run(ctx context.Context, one check) error {
 	if err != nil {
 		return err
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.record = append(c.record, a)
 	return appendTo(c.recordFile(), append(line, '\n'))
 }
@@ -235,7 +265,7 @@ func (c *releaseCheck) summarize(w io.Writer, checks []check) error {
 		fmt.Fprintf(out, "%s\t%s\t%s\t%v\t%s\n", one.row, verdict, last.Commit, took, last.Tests)
 	}
 	out.Flush() //nolint:errcheck // lines for a terminal
-	fmt.Fprintf(w, "%d of %d checks have passed with this code, in %v\n", passed, len(checks), total)
+	fmt.Fprintf(w, "%d of %d checks have passed with this code; the times add up to %v\n", passed, len(checks), total)
 	if passed < len(checks) {
 		return fmt.Errorf("the release check is not green. Its logs are in %s; run it again for those that have not run with this code", c.dir)
 	}

@@ -9,7 +9,9 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 )
 
 // The steps build on each other, in a repository of their own.
@@ -70,6 +72,38 @@ func TestReleaseCheck(t *testing.T) {
 	}
 	if summary, err := os.ReadFile("dist/release-check/summary.txt"); err != nil || !strings.Contains(string(summary), "3 of 3") {
 		t.Errorf("the recorded summary is %q, %v", summary, err)
+	}
+}
+
+func TestOnlyChecksThatWaitRunSideBySide(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", "git init -q; echo /dist >.gitignore; git add -A; git -c user.name=n -c user.email=n@example.invalid commit -qm m").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	var running atomic.Int32
+	meet := make(chan struct{})
+	waiting := []step{function(func(context.Context, *job) error {
+		running.Add(1)
+		defer running.Add(-1)
+		select {
+		case meet <- struct{}{}:
+		case <-meet:
+		case <-time.After(time.Minute):
+			return errors.New("it ran alone")
+		}
+		return nil
+	})}
+	busy := []step{function(func(context.Context, *job) error {
+		if running.Load() > 0 {
+			return errors.New("it ran beside another")
+		}
+		return nil
+	})}
+	r := runner{out: io.Discard, errs: io.Discard, getenv: func(string) string { return "" }, table: []row{
+		{name: "a", waits: true, steps: waiting}, {name: "b", steps: busy}, {name: "c", waits: true, steps: waiting},
+	}}
+	if err := r.checkRelease(t.Context(), []check{{row: "a"}, {row: "c"}, {row: "b"}}); err != nil {
+		t.Error(err)
 	}
 }
 

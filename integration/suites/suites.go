@@ -120,7 +120,7 @@ func suites() []row {
 		steps: []step{goTest{name: "cluster-large", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_FILES=${FILES}", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestLargeNode$", noRace: true}},
 	}, {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
-		takes: "10 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
+		takes: "15 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
 		vars: []variable{
 			{"COURSES", "Node|Systemd|Install|Rollback|Reboot|Child", "restarts under a pod; units and package; a node that had no cleave; pods on the snapshotter of a failed install; reboot and upgrade; containerd as another program's child"},
 			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are kubeadm, EKS and k3s"},

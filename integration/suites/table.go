@@ -22,6 +22,7 @@ type row struct {
 	steps    []step
 	parts    []string // rows that run in turn, in the place of steps
 	diagnose bool     // tests that failed run once more, alone; the result stays red
+	waits    bool     // it leaves most of the machine idle, so the release check runs two such rows at a time
 }
 
 // A variable is set on make's command line. Steps use it as ${NAME}.
@@ -146,8 +147,7 @@ func quickTests() []row {
 	}}
 }
 
-// longTests are `make test-long` and its parts: the packages of `make test`, each once and in full. They run one after the other,
-// since some fail on an overloaded machine.
+// longTests are `make test-long` and its parts: the packages of `make test`, each once and in full.
 func longTests() []row {
 	const others = "./integration ./integration/status ./integration/crio ./integration/lab ./integration/upgrade ./integration/kube " + onlySuites
 	whole := func(name, env, packages string) []step {
@@ -159,7 +159,7 @@ func longTests() []row {
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
 		takes: "100 min", root: true,
-		parts: []string{"test-unit-long", "test-upgrade", "test-containerd", "test-status", "test-kube", "test-crio", "test-lab", "test-others"},
+		parts: []string{"test-unit-long", "test-upgrade", "test-containerd", "test-others", "test-crio", "test-lab", "test-status", "test-kube"},
 	}, {
 		name: "test-unit-long", aliases: []string{"test-snapshotter"},
 		about: "All unit tests; containerd's own tests of a snapshotter with every set of options on ext4, xfs and btrfs",
@@ -176,19 +176,19 @@ func longTests() []row {
 		steps: whole("containerd", "CLEAVE_CRITEST=full CLEAVE_HANDOVERS=long", "./integration"),
 	}, {
 		name: "test-status", about: "The verdict and prune on nodes with a full disk, with a daemon and without, and the history",
-		takes: "10 min", root: true, peers: containerd(), diagnose: true,
+		takes: "14 min", root: true, peers: containerd(), diagnose: true, waits: true,
 		steps: append(whole("status", "CLEAVE_STATUS=long", "./integration/status"), timed("status", "CLEAVE_STATUS=long", "./integration/status")),
 	}, {
 		name: "test-kube", about: "What cleave asks of a real API server, with the server away for a minute",
-		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
+		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"}, diagnose: true, waits: true,
 		steps: []step{goTest{name: "kube", env: "CLEAVE_KUBE=long", packages: "./integration/kube", flags: "-timeout 20m -parallel 4"}},
 	}, {
 		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, whom the kubelet evicts, held pods",
-		takes: "25 min", root: true, peers: kubernetes(), diagnose: true,
+		takes: "25 min", root: true, peers: kubernetes(), diagnose: true, waits: true,
 		steps: append(whole("crio", "CLEAVE_CRIO=long", "./integration/crio"), timed("crio", "CLEAVE_CRIO=long", "./integration/crio")),
 	}, {
 		name: "test-lab", aliases: []string{"lab-all"}, about: "All scenarios of docs/lab on real nodes, compared with the simulator; restarts on a full disk",
-		takes: "20 min", root: true, peers: kubernetes(), diagnose: true,
+		takes: "22 min", root: true, peers: kubernetes(), diagnose: true, waits: true,
 		vars: []variable{{"SCENARIOS", ".*", "a pattern for their names"}},
 		steps: []step{
 			goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -parallel 2 -run " + scenarioTests + "/${SCENARIOS}"},
