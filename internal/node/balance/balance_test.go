@@ -164,6 +164,11 @@ func TestHiddenData(t *testing.T) {
 	if b.UnexplainedBytes < 30*mib || !strings.Contains(fmt.Sprint(b.Problems), "CAP_SYS_ADMIN") {
 		t.Error("want 30 MiB unexplained, and the reason")
 	}
+	explained := b
+	explained.UnexplainedBytes = 0
+	if got := explained.WithHidden(t.Context(), d.Filesystem, d.Mounts); got.HiddenBytes > 0 || len(got.Problems) > 0 {
+		t.Errorf("with nothing unexplained there is nothing to look for: %+v", got)
+	}
 	if b = b.WithHidden(t.Context(), d.Filesystem, d.Mounts); b.HiddenBytes < 30*mib || b.UnexplainedBytes > mib || len(b.Problems) > 0 {
 		t.Errorf("completed by a thread that may look there: %+v", b)
 	}

@@ -49,11 +49,11 @@ const lookBeneath = "look beneath mount points"
 // those of this process, which runs on the host.
 func (b Balance) WithHidden(ctx context.Context, f fsstats.Filesystem, mounts fsstats.MountTable) Balance {
 	others := slices.DeleteFunc(slices.Clone(b.Problems), func(p string) bool { return strings.HasPrefix(p, lookBeneath) })
-	if len(others) == len(b.Problems) || !b.Notable(b.UnexplainedBytes) {
+	looked := len(others) == len(b.Problems)
+	if b.Problems = others; looked || !b.Notable(b.UnexplainedBytes) { // then little can be hidden
 		return b
 	}
 	m := measurement{Disk: Disk{Filesystem: f, Mounts: mounts}, b: b}
-	m.b.Problems = others
 	m.findHidden(ctx, nil)
 	return m.b.With(b.UsedBytes, b.OwnedBytes)
 }
