@@ -345,12 +345,12 @@ func (t Timeline) WriteText(w io.Writer, now time.Time) error {
 		return err
 	}
 	out := termtext.NewWriter(w)
-	out.Printf("\nSince %s        pods evicted   images deleted\n", t.Week.Since.UTC().Format(time.DateOnly))
+	out.Printf("\nObserved since %s   pods evicted   images deleted\n", t.Week.Since.UTC().Format(time.DateOnly))
 	for _, row := range []struct {
 		name string
 		sum  Sum
 	}{{"what happened", t.Week.Kubelet}, {"cleave, in dry run", t.Week.Cleave}} {
-		out.Printf("%-22s  %12d   %d (%s)\n", row.name, row.sum.Pods, row.sum.Images, termtext.Bytes(uint64(max(0, row.sum.ImageBytes))))
+		out.Printf("%-26s  %12d   %d (%s)\n", row.name, row.sum.Pods, row.sum.Images, termtext.Bytes(uint64(max(0, row.sum.ImageBytes))))
 	}
 	return out.Err()
 }

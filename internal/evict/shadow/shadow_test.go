@@ -87,7 +87,7 @@ func TestWeek(t *testing.T) {
 	if err := got.WriteText(&text, now); err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{"shop/1 was evicted by the kubelet (50.0Mi)", "shop/1 would have been evicted by cleave", "image b was deleted", "what happened                      2   3 (80.0Mi)", "cleave, in dry run                 1   1 (30.0Mi)"} {
+	for _, line := range []string{"shop/1 was evicted by the kubelet (50.0Mi)", "shop/1 would have been evicted by cleave", "image b was deleted", "what happened                          2   3 (80.0Mi)", "cleave, in dry run                     1   1 (30.0Mi)"} {
 		if !strings.Contains(text.String(), line) {
 			t.Errorf("no %q in\n%s", line, text.String())
 		}
