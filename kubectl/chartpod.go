@@ -107,6 +107,9 @@ func faultOf(p corev1.Pod) error {
 		return fmt.Errorf("the chart's pod has ended (%s): %s", p.Status.Reason, strings.TrimRight(p.Status.Message, ". "))
 	}
 	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		if w := s.State.Waiting; w != nil && slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "InvalidImageName"}, w.Reason) {
+			return fmt.Errorf("its pod can't pull %s: `kubectl describe pod -n %s %s`", s.Image, p.Namespace, p.Name)
+		}
 		if last := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); s.State.Running == nil && last != nil && last.ExitCode != 0 {
 			return fmt.Errorf("its pod has failed: `kubectl logs -n %s %s -c %s`", p.Namespace, p.Name, s.Name)
 		}
