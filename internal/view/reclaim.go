@@ -161,7 +161,11 @@ func (s *ReclaimStatus) Write(out *termtext.Writer, now time.Time) {
 	if waits := s.KubeletWaits.String(); waits != "" {
 		out.Printf("  waits of the kubelet: %s\n", waits)
 	}
+	listed := slices.ContainsFunc(s.Sources, func(of kube.SourceState) bool { return of.AsOf != nil && of.Problem == "" })
 	for _, of := range s.Sources {
+		if listed && of.AsOf == nil { // one source is enough; `cleave doctor` checks each
+			continue
+		}
 		known := "unknown"
 		if of.AsOf != nil {
 			known = fmt.Sprintf("%d, %s ago", of.Pods, now.Sub(*of.AsOf).Round(time.Second))
