@@ -16,9 +16,6 @@ import (
 	"sync"
 	"text/tabwriter"
 	"time"
-
-	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 )
 
 // A check is a row that has to pass before a release.
@@ -185,31 +182,24 @@ func (c *releaseCheck) attempts(one check, sameCode bool) []attempt {
 }
 
 // runAll starts the checks in order: each alone, but two at a time of those that mostly wait.
-func (c *releaseCheck) runAll(ctx context.Context, checks []check) error {
-	const whole = 2
-	machine := semaphore.NewWeighted(whole)
-	running, ctx := errgroup.WithContext(ctx)
+func (c *releaseCheck) runAll(ctx context.Context, checks []check) (failed error) {
+	ended := make(chan error)
+	running, allWait := 0, false
 	for _, one := range checks {
 		w, err := c.find(one.row)
-		if err != nil {
-			return errors.Join(err, running.Wait())
+		for failed = errors.Join(failed, err); running > 1 || running == 1 && (!allWait || !w.waits); running-- {
+			failed = errors.Join(failed, <-ended)
 		}
-		share := int64(whole)
-		if w.waits {
-			share = 1
-		}
-		if machine.Acquire(ctx, share) != nil {
+		if failed != nil || ctx.Err() != nil {
 			break
 		}
-		running.Go(func() error {
-			err := c.run(ctx, one, w)
-			if err == nil { // after an error no further check starts
-				machine.Release(share)
-			}
-			return err
-		})
+		running, allWait = running+1, w.waits
+		go func() { ended <- c.run(ctx, one, w) }()
 	}
-	return running.Wait()
+	for range running {
+		failed = errors.Join(failed, <-ended)
+	}
+	return failed
 }
 
 // run records a check's result, unless it is interrupted. The error is not the check's.

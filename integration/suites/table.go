@@ -74,7 +74,7 @@ func allocationTests() step {
 }
 
 const (
-	// timedTests fail on an overloaded machine, so test-long runs them alone: a gibibyte has to come free within the
+	// timedTests fail on an overloaded machine, so test-timed runs them alone: a gibibyte has to come free within the
 	// kubelet's wait, and cleave has to hear of a container before that has written its file.
 	timedTests = "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
 	// scenarioTests have a subtest for each scenario of the lab.
@@ -153,13 +153,10 @@ func longTests() []row {
 	whole := func(name, env, packages string) []step {
 		return []step{goTest{name: name, env: env, packages: packages, flags: "-timeout 90m -parallel 2 -skip " + timedTests, brief: true}}
 	}
-	timed := func(name, env, packages string) step {
-		return goTest{name: name + "-timed", env: env, packages: packages, flags: "-timeout 30m -run " + timedTests, brief: true}
-	}
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
 		takes: "100 min", root: true,
-		parts: []string{"test-unit-long", "test-upgrade", "test-containerd", "test-others", "test-crio", "test-lab", "test-status", "test-kube"},
+		parts: []string{"test-unit-long", "test-upgrade", "test-containerd", "test-others", "test-crio", "test-lab", "test-status", "test-kube", "test-timed"},
 	}, {
 		name: "test-unit-long", aliases: []string{"test-snapshotter"},
 		about: "All unit tests; containerd's own tests of a snapshotter with every set of options on ext4, xfs and btrfs",
@@ -177,15 +174,22 @@ func longTests() []row {
 	}, {
 		name: "test-status", about: "The verdict and prune on nodes with a full disk, with a daemon and without, and the history",
 		takes: "14 min", root: true, peers: containerd(), diagnose: true, waits: true,
-		steps: append(whole("status", "CLEAVE_STATUS=long", "./integration/status"), timed("status", "CLEAVE_STATUS=long", "./integration/status")),
+		steps: whole("status", "CLEAVE_STATUS=long", "./integration/status"),
 	}, {
 		name: "test-kube", about: "What cleave asks of a real API server, with the server away for a minute",
 		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"}, diagnose: true, waits: true,
 		steps: []step{goTest{name: "kube", env: "CLEAVE_KUBE=long", packages: "./integration/kube", flags: "-timeout 20m -parallel 4"}},
 	}, {
 		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, whom the kubelet evicts, held pods",
-		takes: "25 min", root: true, peers: kubernetes(), diagnose: true, waits: true,
-		steps: append(whole("crio", "CLEAVE_CRIO=long", "./integration/crio"), timed("crio", "CLEAVE_CRIO=long", "./integration/crio")),
+		takes: "24 min", root: true, peers: kubernetes(), diagnose: true, waits: true,
+		steps: whole("crio", "CLEAVE_CRIO=long", "./integration/crio"),
+	}, {
+		name: "test-timed", about: "The tests of the verdict and of mode crio that need a quiet machine",
+		takes: "2 min", root: true, peers: kubernetes(), diagnose: true,
+		steps: []step{goTest{
+			name: "timed", env: "CLEAVE_STATUS=long CLEAVE_CRIO=long", packages: "./integration/status ./integration/crio",
+			flags: "-timeout 30m -p 1 -run " + timedTests, brief: true,
+		}},
 	}, {
 		name: "test-lab", aliases: []string{"lab-all"}, about: "All scenarios of docs/lab on real nodes, compared with the simulator; restarts on a full disk",
 		takes: "22 min", root: true, peers: kubernetes(), diagnose: true, waits: true,
