@@ -161,9 +161,11 @@ func (s *ReclaimStatus) Write(out *termtext.Writer, now time.Time) {
 	if waits := s.KubeletWaits.String(); waits != "" {
 		out.Printf("  waits of the kubelet: %s\n", waits)
 	}
-	listed := slices.ContainsFunc(s.Sources, func(of kube.SourceState) bool { return of.AsOf != nil && of.Problem == "" })
+	listed := slices.ContainsFunc(s.Sources, func(of kube.SourceState) bool {
+		return of.Name == kube.SourceAPIServer && of.AsOf != nil && of.Problem == ""
+	})
 	for _, of := range s.Sources {
-		if listed && of.AsOf == nil { // one source is enough; `cleave doctor` checks each
+		if listed && of.Name == kube.SourceKubelet && of.AsOf == nil { // it only stands in for the API server
 			continue
 		}
 		known := "unknown"
