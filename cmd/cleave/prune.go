@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -88,8 +89,9 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 		}
 	}
 	var unable error
-	if o.yes && !o.dryRun && len(plan.Items) == 0 && pruner.Reclaimer.Files.Down != nil {
-		unable = errors.New("nothing was deleted, because the runtime does not answer: start it, and run this again")
+	enough := cmd.Flags().Changed("free") && !slices.ContainsFunc(plan.Disks, func(d prune.Disk) bool { return d.BelowTarget })
+	if o.yes && !o.dryRun && !enough && len(plan.Items) == 0 && pruner.Reclaimer.Files.Down != nil {
+		unable = errors.New("nothing was deleted, and images were not searched, because the runtime does not answer; the plan says what to do")
 	}
 	if *o.output == "text" {
 		// With --yes the output may be a file on the full disk.

@@ -416,9 +416,10 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	testnode.Must(t, n.Runtime.Kill())
 	n.prunesTo(n.stored(), "", "1 leftover, 1 broken pull, 2 old containers")
 	n.saysAlone(t, "prune", works+"Nothing was found[^\n]*\n! containerd is not running[^\n]*`systemctl start containerd`[^\n]*\n$")
-	if out, err := n.alone(t, "prune", "--yes").CombinedOutput(); err == nil || !strings.Contains(string(out), "nothing was deleted, because the runtime") {
+	if out, err := n.alone(t, "prune", "--yes").CombinedOutput(); err == nil || !strings.Contains(string(out), "images were not searched") {
 		t.Errorf("a prune that could do nothing has ended with %v:\n%s", err, out)
 	}
+	n.saysAlone(t, "prune --yes --free 1Ki", works)
 	for path, want := range stays {
 		if _, err := os.Stat(path); (err == nil) != want {
 			t.Errorf("%s should stay: %t; got %v", path, want, err)
