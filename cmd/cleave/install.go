@@ -27,10 +27,11 @@ func installCommand() *cobra.Command {
 		Example: `  cleave install --images /mnt/second/cleave                 # images on a second disk
   cleave install --images /mnt/second --containers /mnt/second   # writable layers too`,
 		Long: `Show the steps of the install on this node: diffs of files and actions on units,
-in order. --yes runs them, and checks in between that the node works. If a step
-fails, everything is undone and all files are restored. After a power cut,
---resume completes the install and --revert undoes it. A split snapshotter on
-which pods have started meanwhile stays until an uninstall.
+in order. The text of cleave's own units needs --verbose. --yes runs the steps,
+and checks in between that the node works. If a step fails, everything is undone
+and all files are restored. After a power cut, --resume completes the install
+and --revert undoes it. A split snapshotter on which pods have started meanwhile
+stays until an uninstall.
 
 It refuses to restart the kubelet while an eviction threshold is met, because
 the kubelet would then reject its running pods. "cleave prune" makes room.

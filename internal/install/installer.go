@@ -35,7 +35,7 @@ const stateName = "install"
 // measures (KSS-1).
 const crioEndpoint = "unix:///var/run/crio/crio.sock"
 
-// Warning begins a note of a plan about something that can stop pods.
+// Warning begins a note of a plan that must not be missed.
 const Warning = "WARNING: "
 
 // Options are the wanted result.
@@ -190,7 +190,7 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	if o.Mode == config.ModeCRIO {
 		w.Endpoint = crioEndpoint
 		if names := cgroupagents.Running(); len(names) > 0 {
-			w.Notes = append(w.Notes, cgroupagents.Warning(names)+". To avoid that, "+cgroupagents.Remedy)
+			w.Notes = append(w.Notes, Warning+cgroupagents.Warning(names)+". To avoid that, "+cgroupagents.Remedy)
 		}
 		if kubelet.UsesKubeadm("/") {
 			w.Notes = append(w.Notes, "kubeadm will find two runtimes here, so give its join and reset --cri-socket "+crioEndpoint)
