@@ -419,7 +419,6 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	if out, err := n.alone(t, "prune", "--yes").CombinedOutput(); err == nil || !strings.Contains(string(out), "images were not searched") {
 		t.Errorf("a prune that could do nothing has ended with %v:\n%s", err, out)
 	}
-	n.saysAlone(t, "prune --yes --free 1Ki", works)
 	for path, want := range stays {
 		if _, err := os.Stat(path); (err == nil) != want {
 			t.Errorf("%s should stay: %t; got %v", path, want, err)
@@ -430,4 +429,9 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	n.download(ctx, contentapi.WriteAction_COMMIT)
 	n.instance("true" + stay)
 	n.saysAlone(t, "prune --yes", works, `\nDeleted 1 unused image, 3 old containers\.`)
+
+	t.Log("a disk that has the room needs no runtime")
+	testnode.Must(t, n.ballast.Truncate(0), n.Runtime.Kill())
+	n.saysAlone(t, "prune --yes --free 1Mi", works, "containerd is not running")
+	n.startRuntime()
 }
