@@ -46,7 +46,7 @@ func (t *teller) shortage() {
 		t.change("Ask about %s, which was evicted in this shortage.", t.episode.Evicted[len(t.episode.Evicted)-1].Pod)
 	}
 	if !t.node.Gone {
-		t.change("To see what else fills the disk, run `cleave status` on node %s. That needs root.", t.e.Node)
+		t.change("To see what else fills the disk of %s, run `cleave status` on the node. That needs root.", t.e.Node)
 	}
 }
 
