@@ -54,12 +54,23 @@ func behindAliases(forwarder, target, changes string) string {
 	}), "")
 }
 
+// ofOtherTypes picks the changes of fields and methods whose type has no alias, as one that only a signature exposes.
+func ofOtherTypes(forwarder, changes string) string {
+	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(changes)), func(change string) bool {
+		name, _, _ := strings.Cut(change, ":")
+		return !strings.Contains(name, ".") || strings.Contains(forwarder, "- "+regexp.MustCompile(`\w+`).FindString(name)+":")
+	}), "")
+}
+
 func TestBehindAliases(t *testing.T) {
 	t.Parallel()
 	const forwarder = "- Page: changed from Page to " + module + "internal/a.Page\n- Tile: changed from Tile to " + module + "internal/b.Tile\n"
 	const shown = "- Page.Title: removed\n- (*Page).Write: removed\n- Page: old is comparable, new is not\n"
 	if got := behindAliases(forwarder, "internal/a", shown+"- Tile: removed\n- Other.Name: removed\n"); got != shown {
 		t.Errorf("got:\n%s", got)
+	}
+	if got := ofOtherTypes(forwarder, shown+"- Tile.Name: removed\n- Other.Name: removed\n"); got != "- Other.Name: removed\n" {
+		t.Errorf("of other types got:\n%s", got)
 	}
 }
 
@@ -122,11 +133,17 @@ func TestAPIDiff(t *testing.T) {
 					apidiff(t, sources, "-w", api, module+path)
 					changes := apidiff(t, "..", "-incompatible", api, module+path)
 					to, forwarder := forwarding[path], changes
+					aliased := api
 					if _, err := os.Stat(filepath.Join(sources, to.released)); err == nil && to.now != nil {
-						apidiff(t, sources, "-allow-internal", "-w", api, module+to.released)
+						aliased += "-of-target"
+						apidiff(t, sources, "-allow-internal", "-w", aliased, module+to.released)
 					}
 					for _, target := range to.now {
-						changes += behindAliases(forwarder, target, apidiff(t, "..", "-allow-internal", "-incompatible", api, module+target))
+						found := apidiff(t, "..", "-allow-internal", "-incompatible", api, module+target)
+						if changes += ofOtherTypes(forwarder, found); aliased != api {
+							found = apidiff(t, "..", "-allow-internal", "-incompatible", aliased, module+target)
+						}
+						changes += behindAliases(forwarder, target, found)
 					}
 					for change := range strings.Lines(changes) {
 						if change = strings.TrimSpace(change); number.MatchString(change) || onlyMoved(path, change) {
