@@ -154,12 +154,12 @@ func (q inquiry) kept() (sum int64) {
 	return sum
 }
 
-// freed is what has come free since the eviction, apart from images, if that was the node's last and ended the shortage.
+// freed is what has come free since the eviction, apart from images, if that may be what ended the node's last shortage.
 func (q inquiry) freed() (amount int64, ok bool) {
 	ended := q.episode.End == AfterEviction || q.episode.End == AfterGarbage || !q.episode.Logged && q.node.AllPods
 	again := q.node.PressureSince.After(q.episode.Until.Add(Pause)) ||
 		slices.ContainsFunc(q.node.Log.Shortages, func(s Shortage) bool { return s.Rule == q.Rule && s.From.After(q.episode.Until) })
-	if q.now == nil || len(q.later) > 0 || !ended || again || q.wentOn() {
+	if q.now == nil || len(q.later) > 0 && !q.overtaken() || !ended || again || q.wentOn() {
 		return 0, false
 	}
 	return q.availableSince(), true

@@ -1,6 +1,7 @@
 package episode
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -38,8 +39,8 @@ const (
 	Grew
 	// Held: the kubelet recorded what it had.
 	Held
-	// Freed: the shortage ended with its eviction, and so much more is available now. Anything else that was deleted since
-	// looks the same, so this makes no more than a suspect.
+	// Freed: the shortage ended with its eviction or right after it, and so much more is available now. Anything else that was
+	// deleted since looks the same, so this makes no more than a suspect.
 	Freed
 	// FreedLittle: the shortage went on after its eviction.
 	FreedLittle
@@ -161,7 +162,7 @@ func (q inquiry) byAmount() Finding {
 	if freed, ok := q.freed(); ok {
 		found := Finding{Ground: Freed, Amount: max(freed, held.Amount), Other: held.Other}
 		if found.Role = q.weigh(found); found.Role != Bystander {
-			found.Ended = q.endedSince()
+			found.Ended = append(q.endedSince(), q.rivals()...)
 		}
 		if found.Role == Suspect && (len(found.Ended) > 0 || !q.freedItsOwn()) {
 			found.Role = Undecided
@@ -215,10 +216,40 @@ func (q inquiry) allRecorded() bool {
 // wentOn says that the eviction did little for the disk: the kubelet found it about as short afterwards.
 func (q inquiry) wentOn() bool {
 	next := q.episode.After(q.Eviction)
-	if len(next) == 0 {
+	if len(next) == 0 || q.overtaken() {
 		return q.episode.End == AfterNothing || q.episode.Logged && q.episode.Until.Sub(q.At) > Pause || q.now != nil && q.now.Available.Of(q.inodes) < q.threshold()
 	}
 	return next[0].At.Sub(q.At) <= rightAfter && (q.Threshold == 0 || next[0].Available-q.Available < q.Threshold/smallPart)
+}
+
+// overtaken says that the later evictions may only have come before the pod's files were gone: the kubelet does not wait until
+// a writable layer is deleted. The message has a layer's bytes but not its inodes, so this matters only for those. Of pods with
+// one priority the kubelet takes the one with most inodes first; the order says nothing about a pod with a higher priority.
+func (q inquiry) overtaken() bool {
+	return q.inodes && !slices.ContainsFunc(slices.Concat(q.episode.After(q.Eviction), q.later), func(o Eviction) bool {
+		above, _ := q.priorityAbove(o)
+		return o.At.Sub(q.At) > rightAfter || above > 0
+	})
+}
+
+// rivals are the pods that were evicted for inodes at about the same time, and may have had more of them.
+func (q inquiry) rivals() (names []string) {
+	for _, o := range q.episode.Evicted {
+		above, known := q.priorityAbove(o)
+		if q.inodes && !o.Is(q.Eviction) && o.At.Sub(q.At).Abs() <= rightAfter && (!known || above == 0 && slices.ContainsFunc(q.episode.After(o), q.Is)) {
+			names = append(names, o.Pod)
+		}
+	}
+	return names
+}
+
+// priorityAbove compares the priority of another evicted pod with the pod's, like [cmp.Compare].
+func (q inquiry) priorityAbove(o Eviction) (_ int, known bool) {
+	other, _ := q.facts.Spec(o)
+	if other == nil || q.spec == nil {
+		return 0, false
+	}
+	return cmp.Compare(other.Priority, q.spec.Priority), true
 }
 
 // uncounted says that the pod may have filled the disk through a volume that stays, and that no other pod is known to have.

@@ -141,6 +141,42 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+// The kubelet evicts the next pod before the writable layer of the first is deleted, and records the inodes of neither.
+func TestJudgeTwoEvictionsForInodes(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name          string
+		change        func(*Facts)
+		first, second Role
+	}{
+		{"many inodes came free", func(*Facts) {}, Suspect, Undecided},
+		{"few came free", func(f *Facts) { f.Nodes[0].Now[0].Available.Inodes = 1010 }, Bystander, Bystander},
+		{"the disk is still short", func(f *Facts) { f.Nodes[0].Now[0].Available.Inodes = 910 }, Bystander, Bystander},
+		{"the second has a higher priority", func(f *Facts) { f.Pods[2].Priority = 1000 }, Bystander, Suspect},
+		{"its priority is lost", func(f *Facts) { f.Pods = f.Pods[:2] }, Undecided, Undecided},
+		{"it went much later", func(f *Facts) { f.Evictions[1].At, f.Nodes[0].Log.Shortages[0].Until = second(40), second(42) }, Undecided, Suspect},
+		{"their owner can't see the disk", func(f *Facts) { f.Nodes = nil }, Undecided, Undecided},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			f := scratchFilled()
+			f.Pods[0].Volumes, f.Nodes[0].Log.Shortages[0].Rule = nil, NodeInodes
+			f.Pods = append(f.Pods, Pod{Name: "a/next", UID: "a/next", Node: "n", Created: second(-999), Phase: "Failed", Started: true})
+			f.Evictions = append(f.Evictions, evicted("a/next", 1, 0))
+			for i := range f.Evictions {
+				f.Evictions[i].Rule, f.Evictions[i].UsedBytes = NodeInodes, nil
+			}
+			tc.change(&f)
+			p := f.Episodes()[0]
+			for i, want := range []Role{tc.first, tc.second} {
+				if got := f.Judge(p, p.Evicted[i]); got.Role != want {
+					t.Errorf("%s: got %+v, want %s", p.Evicted[i].Pod, got, want)
+				}
+			}
+		})
+	}
+}
+
 // The journal has no UIDs, and a StatefulSet's pods have one name.
 func TestEpisodesOfSeveralSources(t *testing.T) {
 	t.Parallel()

@@ -170,6 +170,9 @@ func (t *teller) role() {
 		} else {
 			t.inferred("About %s has come free since. If nothing else was deleted or written meanwhile, it had that much, which %s.", amount, t.weight())
 		}
+		if f.Role == episode.Suspect && t.e.Rule == episode.NodeInodes && len(t.episode.After(t.e)) > 0 {
+			t.inferred("The kubelet ranked it above the pods that went next, so it had more files. The kubelet does not wait until those are deleted.")
+		}
 	case episode.FreedLittle:
 		t.inferred("The disk stayed short after its eviction, so that freed little, or something else went on writing.")
 	case episode.Uncounted:
