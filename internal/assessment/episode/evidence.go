@@ -159,7 +159,8 @@ func (q inquiry) freed() (amount int64, ok bool) {
 	ended := q.episode.End == AfterEviction || q.episode.End == AfterGarbage || !q.episode.Logged && q.node.AllPods
 	again := q.node.PressureSince.After(q.episode.Until.Add(Pause)) ||
 		slices.ContainsFunc(q.node.Log.Shortages, func(s Shortage) bool { return s.Rule == q.Rule && s.From.After(q.episode.Until) })
-	if q.now == nil || len(q.later) > 0 && !q.overtaken() || !ended || again || q.wentOn() {
+	followed := slices.ContainsFunc(q.later, func(o Eviction) bool { return !q.overtaken() || o.At.Sub(q.At) > rightAfter })
+	if q.now == nil || followed || !ended || again || q.wentOn() {
 		return 0, false
 	}
 	return q.availableSince(), true
@@ -205,8 +206,8 @@ func (q inquiry) freedItsOwn() bool {
 	if !q.episode.Logged || q.Threshold == 0 || failedPull {
 		return false
 	}
-	if q.inodes {
-		return true
+	if q.inodes { // the pods that went after it may have had as many each
+		return q.availableSince() >= q.Threshold*int64(1+len(q.episode.After(q.Eviction)))
 	}
 	if q.spec == nil {
 		return len(q.node.Log.EmptyDirs[q.Pod]) > 0

@@ -1,7 +1,6 @@
 package episode
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -220,36 +219,6 @@ func (q inquiry) wentOn() bool {
 		return q.episode.End == AfterNothing || q.episode.Logged && q.episode.Until.Sub(q.At) > Pause || q.now != nil && q.now.Available.Of(q.inodes) < q.threshold()
 	}
 	return next[0].At.Sub(q.At) <= rightAfter && (q.Threshold == 0 || next[0].Available-q.Available < q.Threshold/smallPart)
-}
-
-// overtaken says that the later evictions may only have come before the pod's files were gone: the kubelet does not wait until
-// a writable layer is deleted. The message has a layer's bytes but not its inodes, so this matters only for those. Of pods with
-// one priority the kubelet takes the one with most inodes first; the order says nothing about a pod with a higher priority.
-func (q inquiry) overtaken() bool {
-	return q.inodes && !slices.ContainsFunc(slices.Concat(q.episode.After(q.Eviction), q.later), func(o Eviction) bool {
-		above, _ := q.priorityAbove(o)
-		return o.At.Sub(q.At) > rightAfter || above > 0
-	})
-}
-
-// rivals are the pods that were evicted for inodes at about the same time, and may have had more of them.
-func (q inquiry) rivals() (names []string) {
-	for _, o := range q.episode.Evicted {
-		above, known := q.priorityAbove(o)
-		if q.inodes && !o.Is(q.Eviction) && o.At.Sub(q.At).Abs() <= rightAfter && (!known || above == 0 && slices.ContainsFunc(q.episode.After(o), q.Is)) {
-			names = append(names, o.Pod)
-		}
-	}
-	return names
-}
-
-// priorityAbove compares the priority of another evicted pod with the pod's, like [cmp.Compare].
-func (q inquiry) priorityAbove(o Eviction) (_ int, known bool) {
-	other, _ := q.facts.Spec(o)
-	if other == nil || q.spec == nil {
-		return 0, false
-	}
-	return cmp.Compare(other.Priority, q.spec.Priority), true
 }
 
 // uncounted says that the pod may have filled the disk through a volume that stays, and that no other pod is known to have.

@@ -153,8 +153,16 @@ func TestJudgeTwoEvictionsForInodes(t *testing.T) {
 		{"few came free", func(f *Facts) { f.Nodes[0].Now[0].Available.Inodes = 1010 }, Bystander, Bystander},
 		{"the disk is still short", func(f *Facts) { f.Nodes[0].Now[0].Available.Inodes = 910 }, Bystander, Bystander},
 		{"the second has a higher priority", func(f *Facts) { f.Pods[2].Priority = 1000 }, Bystander, Suspect},
-		{"its priority is lost", func(f *Facts) { f.Pods = f.Pods[:2] }, Undecided, Undecided},
-		{"it went much later", func(f *Facts) { f.Evictions[1].At, f.Nodes[0].Log.Shortages[0].Until = second(40), second(42) }, Undecided, Suspect},
+		{"the second has a request", func(f *Facts) { f.Pods[2].Containers = []Container{{Name: "main", RequestBytes: 1 << 30}} }, Bystander, Suspect},
+		{"the second is newer than the first eviction", func(f *Facts) { f.Pods[2].Created = second(1) }, Bystander, Suspect},
+		{"each may have had a middling number", func(f *Facts) { f.Nodes[0].Now[0].Available.Inodes = 2400 }, Undecided, Undecided},
+		{"another shortage has followed", func(f *Facts) {
+			third := evicted("a/third", 1800, 0)
+			third.Rule = NodeInodes
+			f.Evictions = append(f.Evictions, third)
+		}, Undecided, Undecided},
+		{"the spec of the second is lost", func(f *Facts) { f.Pods = f.Pods[:2] }, Undecided, Undecided},
+		{"the second went much later", func(f *Facts) { f.Evictions[1].At, f.Nodes[0].Log.Shortages[0].Until = second(40), second(42) }, Undecided, Suspect},
 		{"their owner can't see the disk", func(f *Facts) { f.Nodes = nil }, Undecided, Undecided},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -166,12 +166,12 @@ func (t *teller) role() {
 		}
 	case episode.Freed:
 		if len(f.Ended) > 0 {
-			t.inferred("About %s has come free since, but that may have been the data of %s, which has ended meanwhile.", amount, list(cut(f.Ended, 3)))
+			t.inferred("About %s has come free since, but that may have been the data of %s, which ended meanwhile.", amount, list(cut(f.Ended, 3)))
 		} else {
 			t.inferred("About %s has come free since. If nothing else was deleted or written meanwhile, it had that much, which %s.", amount, t.weight())
 		}
 		if f.Role == episode.Suspect && t.e.Rule == episode.NodeInodes && len(t.episode.After(t.e)) > 0 {
-			t.inferred("The kubelet ranked it above the pods that went next, so it had more files. The kubelet does not wait until those are deleted.")
+			t.inferred("The kubelet ranked it above the pods that went next, so it probably had more files. Those pods may have gone only because deleting its files took time.")
 		}
 	case episode.FreedLittle:
 		t.inferred("The disk stayed short after its eviction, so that freed little, or something else went on writing.")
