@@ -123,9 +123,18 @@ func TestEKS(t *testing.T) {
 			refusal("nodeadm would convert both at the next boot", table)
 			n.setNodeConfig(t, imports+"\n"+table)
 			n.sh(t, install)
-			check(t, n.Reboot(t.Context()))
-			n.until(t, "it has booted with cleave", kubeletUsesCleave)
-			r.startsPod(t, n, "/mnt/scratch")
+			reboot := func() {
+				t.Helper()
+				check(t, n.Reboot(t.Context()))
+				n.until(t, "it has booted with cleave", kubeletUsesCleave)
+				r.startsPod(t, n, "/mnt/scratch")
+			}
+			reboot()
+			// With roots set by hand, nobody evicts for the disk of writable layers.
+			const advice = "cleave install --containers /mnt/scratch --yes"
+			contains(t, n.sh(t, "! cleave doctor && ! cleave status | grep UNDONE"), "no pod is evicted when the disk of writable layers is full", advice)
+			n.sh(t, advice)
+			reboot()
 			n.sh(t, "cleave doctor; ! cleave status | grep UNDONE")
 			r.kubectl(t, "delete node "+n.Name)
 		})
