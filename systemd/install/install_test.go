@@ -244,6 +244,30 @@ func TestConfigurationsThatAreNotEdited(t *testing.T) {
 	}
 }
 
+// TestValuesSetByHand: where install can't edit a value it asks to have it set by hand, and then it goes on.
+func TestValuesSetByHand(t *testing.T) {
+	t.Parallel()
+	const rest = "version: 1\nmode: cri\nlisten: {endpoint: 'unix:///run/containerd/containerd.sock'}\n"
+	for name, text := range map[string]string{
+		"a table in one line":  rest + "runtime: {endpoint: 'unix://" + behind + "'}\n",
+		"an anchor":            rest + "runtime:\n  endpoint: &a unix://" + behind + "\n",
+		"a value of two lines": rest + "runtime:\n  endpoint: >-\n    unix://" + behind + "\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := newNode(t, shapes()["config file"].files)
+			n.redirect = true
+			writeFile(t, filepath.Join(n.root, "etc/cleave/config.yaml"), text)
+			if err := n.installer().Run(t.Context(), n.plan()); err != nil {
+				t.Fatal(err)
+			}
+			if _, got, _ := strings.Cut(n.files()["etc/cleave/config.yaml"], " "); got != text {
+				t.Errorf("the configuration is\n%s\nwant it unchanged:\n%s", got, text)
+			}
+		})
+	}
+}
+
 // TestSnapshotsAreRemovedBeforeContainerdMayMove: once the redirect's drop-in is removed, after a
 // reboot containerd is not where cleave's configuration says.
 func TestSnapshotsAreRemovedBeforeContainerdMayMove(t *testing.T) {

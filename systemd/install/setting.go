@@ -24,6 +24,9 @@ func (s setting) put(text []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if onlySets(top, top, s) {
+		return text, nil // It has the value already, in whatever style.
+	}
 	out, err := s.place(text, top, table)
 	if err != nil {
 		return nil, err
