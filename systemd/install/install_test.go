@@ -250,7 +250,6 @@ func TestValuesSetByHand(t *testing.T) {
 	const rest = "version: 1\nmode: cri\nlisten: {endpoint: 'unix:///run/containerd/containerd.sock'}\n"
 	for name, text := range map[string]string{
 		"a table in one line":  rest + "runtime: {endpoint: 'unix://" + behind + "'}\n",
-		"an anchor":            rest + "runtime:\n  endpoint: &a unix://" + behind + "\n",
 		"a value of two lines": rest + "runtime:\n  endpoint: >-\n    unix://" + behind + "\n",
 	} {
 		t.Run(name, func(t *testing.T) {

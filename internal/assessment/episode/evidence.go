@@ -160,7 +160,7 @@ func (q inquiry) freed() (amount int64, ok bool) {
 	again := q.node.PressureSince.After(q.episode.Until.Add(Pause)) ||
 		slices.ContainsFunc(q.node.Log.Shortages, func(s Shortage) bool { return s.Rule == q.Rule && s.From.After(q.episode.Until) })
 	followed := slices.ContainsFunc(q.later, func(o Eviction) bool { return !q.overtaken() || o.At.Sub(q.At) > rightAfter })
-	if q.now == nil || followed || !ended || again || q.wentOn() {
+	if q.now == nil || followed || !ended || again || q.lasted() || q.wentOn() {
 		return 0, false
 	}
 	return q.availableSince(), true

@@ -9,18 +9,22 @@ import (
 // The kubelet does not wait until an evicted pod's writable layer is deleted, and may evict further pods meanwhile. Its message
 // has a layer's bytes but not its inodes. So for inodes only the order of the evictions tells these pods apart.
 
-// rankedByInodes says whether the kubelet took one pod before another because it had counted more inodes for it. Priority
-// comes first, and the kubelet subtracts a request in bytes from inodes too.
+// rankedByInodes says whether the kubelet took one pod before another because that had more inodes. It takes a pod without
+// containers first, then goes by priority, and subtracts a request in bytes from inodes too.
 func (f Facts) rankedByInodes(first, next Eviction) (yes, known bool) {
-	a, _ := f.Spec(first)
-	b, own := f.Spec(next)
+	a, ownA := f.Spec(first)
+	b, ownB := f.Spec(next)
 	switch {
-	case next.By != history.ByKubelet, own && b.Created.After(first.At):
+	case next.By != history.ByKubelet, ownA && a.NeverRan, ownB && b.Created.After(first.At):
 		return false, true
 	case a == nil || b == nil:
 		return false, false
+	case a.Priority != b.Priority || a.RequestBytes() < b.RequestBytes():
+		return false, true
 	}
-	return a.Priority == b.Priority && a.RequestBytes() >= b.RequestBytes(), true
+	// If many more inodes were used between the two, either pod may have been writing faster than the kubelet counts.
+	quiet := first.Available-next.Available <= first.Threshold/smallPart
+	return quiet, quiet
 }
 
 // overtaken says that the pods which went after this one may all have had fewer inodes, and gone while its files were deleted.

@@ -19,8 +19,10 @@ type Pod struct {
 	// Critical pods are never evicted.
 	Critical bool   `json:"critical,omitempty"`
 	Phase    string `json:"phase,omitempty"`
-	// Started says that a container has run, Deleted that the object is gone or going.
-	Started    bool        `json:"started,omitempty"`
+	// Started says that the kubelet has admitted it, and NeverRan that it has no container nevertheless, as when a pull fails.
+	Started  bool `json:"started,omitempty"`
+	NeverRan bool `json:"neverRan,omitempty"`
+	// Deleted says that the object is gone or going.
 	Deleted    bool        `json:"deleted,omitempty"`
 	Containers []Container `json:"containers,omitempty"`
 	Volumes    []Volume    `json:"volumes,omitempty"`

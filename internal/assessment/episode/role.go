@@ -215,10 +215,16 @@ func (q inquiry) allRecorded() bool {
 // wentOn says that the eviction did little for the disk: the kubelet found it about as short afterwards.
 func (q inquiry) wentOn() bool {
 	next := q.episode.After(q.Eviction)
-	if len(next) == 0 || q.overtaken() {
-		return q.episode.End == AfterNothing || q.episode.Logged && q.episode.Until.Sub(q.At) > Pause || q.now != nil && q.now.Available.Of(q.inodes) < q.threshold()
+	if len(next) == 0 {
+		return q.lasted()
 	}
-	return next[0].At.Sub(q.At) <= rightAfter && (q.Threshold == 0 || next[0].Available-q.Available < q.Threshold/smallPart)
+	asShort := next[0].At.Sub(q.At) <= rightAfter && (q.Threshold == 0 || next[0].Available-q.Available < q.Threshold/smallPart)
+	return asShort && (!q.overtaken() || q.lasted())
+}
+
+// lasted says that the shortage did not end soon after the eviction, or that the disk is short now.
+func (q inquiry) lasted() bool {
+	return q.episode.End == AfterNothing || q.episode.Logged && q.episode.Until.Sub(q.At) > Pause || q.now != nil && q.now.Available.Of(q.inodes) < q.threshold()
 }
 
 // uncounted says that the pod may have filled the disk through a volume that stays, and that no other pod is known to have.

@@ -155,6 +155,14 @@ func TestJudgeTwoEvictionsForInodes(t *testing.T) {
 		{"the second has a higher priority", func(f *Facts) { f.Pods[2].Priority = 1000 }, Bystander, Suspect},
 		{"the second has a request", func(f *Facts) { f.Pods[2].Containers = []Container{{Name: "main", RequestBytes: 1 << 30}} }, Bystander, Suspect},
 		{"the second is newer than the first eviction", func(f *Facts) { f.Pods[2].Created = second(1) }, Bystander, Suspect},
+		{"the first never ran", func(f *Facts) { f.Pods[0].NeverRan = true }, Bystander, Suspect},
+		{"many were used between the two", func(f *Facts) { f.Evictions[1].Available = 100 }, Undecided, Undecided},
+		{"many came free between the two, and the disk is short again", func(f *Facts) {
+			f.Evictions[0].Available, f.Nodes[0].Now[0].Available.Inodes = 20, 200
+		}, Undecided, Bystander},
+		{"the deletion took over a minute", func(f *Facts) {
+			f.Evictions[0].Available, f.Evictions[1].At, f.Nodes[0].Log.Shortages[0].Until = 20, second(15), second(65)
+		}, Undecided, Undecided},
 		{"each may have had a middling number", func(f *Facts) { f.Nodes[0].Now[0].Available.Inodes = 2400 }, Undecided, Undecided},
 		{"another shortage has followed", func(f *Facts) {
 			third := evicted("a/third", 1800, 0)

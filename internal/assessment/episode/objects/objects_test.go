@@ -68,6 +68,23 @@ func TestEvictionsInTheStatus(t *testing.T) {
 		`shop/memory u3 00:00 memory by "the kubelet", used 0`, `shop/drained u7 00:00 unknown by "", used 0`)
 }
 
+// The kubelet calls all containers of an evicted pod terminated, also those that it never created.
+func TestPodsThatNeverRan(t *testing.T) {
+	t.Parallel()
+	const unknown = `{"terminated":{"reason":"ContainerStatusUnknown","exitCode":137}}`
+	for status, want := range map[string]bool{
+		`"containerStatuses":[{"state":` + unknown + `,"lastState":{}}]`:                      true,
+		`"containerStatuses":[{"state":` + unknown + `,"lastState":` + unknown + `}]`:         false,
+		`"containerStatuses":[{"containerID":"containerd://1"}]`:                              false,
+		`"initContainerStatuses":[{"containerID":"containerd://1"}],"containerStatuses":[{}]`: false,
+	} {
+		f, err := serving(t, func(*http.Request) string { return `{"items":[{"status":{` + status + `}}]}` }).Pods(t.Context())
+		if err != nil || len(f.Pods) != 1 || f.Pods[0].NeverRan != want {
+			t.Errorf("%s: got %+v, %v; want NeverRan %t", status, f.Pods, err, want)
+		}
+	}
+}
+
 func TestSpecOfADeletedPod(t *testing.T) {
 	t.Parallel()
 	f := serving(t, func(r *http.Request) string {

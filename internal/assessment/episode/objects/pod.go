@@ -30,7 +30,7 @@ type pod struct {
 		Phase, Reason, Message                   string
 		StartTime                                time.Time
 		Conditions                               []corev1.PodCondition
-		InitContainerStatuses, ContainerStatuses []struct{}
+		InitContainerStatuses, ContainerStatuses []containerStatus
 	}
 }
 
@@ -40,6 +40,11 @@ type container struct {
 		Requests, Limits map[corev1.ResourceName]string
 	}
 	VolumeMounts []corev1.VolumeMount
+}
+
+type containerStatus struct {
+	ContainerID string
+	LastState   struct{ Terminated *struct{} }
 }
 
 type volume struct {
@@ -56,7 +61,8 @@ func (p pod) addTo(f *episode.Facts) {
 	out := episode.Pod{
 		Name: m.Namespace + "/" + m.Name, UID: string(m.UID), Node: p.Spec.NodeName, Workload: workloadOf(m), Created: m.CreationTimestamp.Time,
 		Priority: p.Spec.Priority, Critical: p.Spec.Priority >= engine.SystemCritical || m.Annotations[corev1.MirrorPodAnnotationKey] != "",
-		Phase: p.Status.Phase, Started: p.started(), Deleted: m.DeletionTimestamp != nil, Containers: p.containers(), Volumes: p.volumes(),
+		Phase: p.Status.Phase, Started: p.started(), NeverRan: p.started() && !p.ran(), Deleted: m.DeletionTimestamp != nil,
+		Containers: p.containers(), Volumes: p.volumes(),
 	}
 	if m.GenerateName != "" {
 		out.Prefix = m.Namespace + "/" + m.GenerateName
@@ -95,6 +101,13 @@ func (p pod) eviction() (e episode.Eviction, ok bool) {
 // started says whether the kubelet had admitted the pod. One that it rejects has no status of containers, unless it had.
 func (p pod) started() bool {
 	return len(p.Status.InitContainerStatuses)+len(p.Status.ContainerStatuses) > 0
+}
+
+// ran says whether the pod has had a container. One that was deleted before its end was seen leaves only a last state.
+func (p pod) ran() bool {
+	return slices.ContainsFunc(slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses), func(c containerStatus) bool {
+		return c.ContainerID != "" || c.LastState.Terminated != nil
+	})
 }
 
 func (p pod) containers() (out []episode.Container) {
