@@ -12,6 +12,8 @@ const (
 	historySpan = time.Hour
 	// Samples are sampleApart for their first attributionTime, and are then thinned out, to at most longestGap.
 	sampleApart, longestGap = time.Second, 10 * time.Minute
+	// laggingGap takes the place of longestGap within [Config.KubeletLag], which a gap would otherwise stretch to nearly twice its length.
+	laggingGap = 10 * time.Second
 	// A sample lists the pods that use more than a trackedShare of the margin.
 	trackedShare = 64
 	// laggingShare takes its place under [Config.KubeletLag]: a few MiB change the order of idle pods.
@@ -89,7 +91,7 @@ func (c Config) remember(s State, seen Observations, in Input, stats podStats) S
 		// While the unattributed usage is unknown, not all is measured yet.
 		if u, known := unattributedOn(signal, layout, in); known && seen[signal].Capacity > 0 {
 			short := slices.ContainsFunc(s.Met, func(m MetThreshold) bool { return m.Threshold.Signal.pool(layout) == signal.pool(layout) })
-			h = h.with(h.sample(signal, layout, seen[signal], u, in, stats, c.KubeletLag > 0), short)
+			h = h.with(h.sample(signal, layout, seen[signal], u, in, stats, c.KubeletLag > 0), short, c.KubeletLag)
 		}
 		if len(h) > 0 {
 			next[signal] = h
@@ -158,11 +160,15 @@ func shareOf(pod *Pod, st *PodStats, signal Signal, layout Layout) PodShare {
 
 // with appends the present sample, and thins out the others as long as no gap is longer than its age. Of those
 // beyond historySpan one stays: the oldest while the filesystem is short, so that the cause is not forgotten.
-func (h History) with(now UsageSample, short bool) History {
+func (h History) with(now UsageSample, short bool, lag time.Duration) History {
 	h = append(slices.Clip(h), now)
 	for i := len(h) - 2; i > 0; i-- {
 		gap, age := h[i+1].At.Sub(h[i-1].At), now.At.Sub(h[i+1].At)
-		if h[i].At.Sub(h[i-1].At) < sampleApart || gap <= min(age-attributionTime, longestGap) || short && now.At.Sub(h[i].At) > historySpan {
+		longest := longestGap
+		if age < lag {
+			longest = laggingGap
+		}
+		if h[i].At.Sub(h[i-1].At) < sampleApart || gap <= min(age-attributionTime, longest) || short && now.At.Sub(h[i].At) > historySpan {
 			h = slices.Delete(h, i, i+1)
 		}
 	}

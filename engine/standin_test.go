@@ -57,6 +57,21 @@ func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
 	}
 }
 
+// The history is thinned out, and that must not stretch the lag, whenever the writer begins.
+func TestAWriterOlderThanTheLagIsLeftToTheKubelet(t *testing.T) {
+	t.Parallel()
+	idle := actor{Pod: named("idle"), layer: always(mib)}
+	for age, want := range map[int64]string{80: "writer", 100: LeftToKubelet} {
+		for begin := int64(100); begin < 180; begin += 7 {
+			writer := actor{Pod: named("writer"), layer: steadily(16*mib, begin, forever)}
+			_, d, _ := story{room: age * 16 * mib, lag: 90 * time.Second, seconds: 300, pods: []actor{idle, writer}}.play(t)
+			if got := cmp.Or(cmp.Or(d.Victim, &Eviction{}).UID, d.NoVictim); got != want {
+				t.Errorf("a writer from second %d that fills the disk in %d s: %q, want %q", begin, age, got, want)
+			}
+		}
+	}
+}
+
 // The kubelet would evict idle pods for each writer that cleave leaves to it.
 func TestEvictionsInTheKubeletsPlaceHaveNoLimit(t *testing.T) {
 	t.Parallel()
