@@ -164,6 +164,27 @@ func TestRunsAddUp(t *testing.T) {
 	}
 }
 
+func TestCellsOfAnotherRunAreMarked(t *testing.T) {
+	t.Parallel()
+	const usual = "Kubernetes v1 and containerd v2, on Linux 6, with cleave 0.2.0"
+	r := record{}
+	for setup, with := range map[string]string{
+		"crio": "Kubernetes v1 and containerd v2, on Linux 6, with cleave 0.1.0", "cri": usual, "crio-evict": usual,
+		"cri-evict": "Kubernetes v1 and containerd v3, on Linux 7, with cleave 0.2.0",
+	} {
+		r[key{setup, "Summary API"}] = outcome{State: passed, With: with}
+	}
+	page := section(r)
+	for _, want := range []string{
+		"| Summary API | passed† | passed | passed | passed†† |\n",
+		"\nRun with " + usual + ".\nCells marked † had cleave 0.1.0 instead.\nCells marked †† had containerd v3, Linux 7 instead.\n",
+	} {
+		if !strings.Contains(page, want) {
+			t.Errorf("want %q in the page:\n%s", want, page)
+		}
+	}
+}
+
 // The documentation says what the last runs came to, and that is what the list expects.
 func TestThePageIsTheRecord(t *testing.T) {
 	t.Parallel()

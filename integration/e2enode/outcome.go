@@ -2,10 +2,12 @@ package e2enode
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math"
 	"os"
 	"regexp"
@@ -125,6 +127,15 @@ func (r record) inTable() []outcome {
 		}
 	}
 	return all
+}
+
+// runs lists each With of the table once, that of the most cells first.
+func (r record) runs() []string {
+	cells := map[string]int{}
+	for _, o := range r.inTable() {
+		cells[o.With]++
+	}
+	return slices.SortedFunc(maps.Keys(cells), func(a, b string) int { return cmp.Or(cells[b]-cells[a], strings.Compare(a, b)) })
 }
 
 func (r record) encode() ([]byte, error) {

@@ -54,10 +54,14 @@ func section(r record) string {
 	}
 	b.WriteString("\n|" + strings.Repeat(" --- |", 1+len(setups())) + "\n")
 	var notes []string
+	runs := r.runs()
 	for _, p := range specs() {
 		fmt.Fprintf(&b, "| %s |", p.name)
 		for _, s := range setups() {
 			text, note := verdict(r, s, p)
+			if o, ran := r[key{s.name, p.name}]; ran && p.runsOn(s) {
+				text += mark(slices.Index(runs, o.With))
+			}
 			if note != "" {
 				if !slices.Contains(notes, note) {
 					notes = append(notes, note)
@@ -75,15 +79,26 @@ func section(r record) string {
 	for i, note := range notes {
 		fmt.Fprintf(&b, "%d. %s\n", i+1, strings.ReplaceAll(note, "\n", "\n   "))
 	}
-	var with []string
-	for _, o := range r.inTable() {
-		with = append(with, o.With)
-	}
-	if slices.Sort(with); len(with) > 0 {
-		fmt.Fprintf(&b, "\nRun with %s.\n", strings.Join(slices.Compact(with), "; "))
+	for i, with := range runs {
+		if i == 0 {
+			fmt.Fprintf(&b, "\nRun with %s.\n", with)
+		} else {
+			fmt.Fprintf(&b, "Cells marked %s had %s instead.\n", mark(i), difference(runs[0], with))
+		}
 	}
 	b.WriteString(closing)
 	return b.String()
+}
+
+// mark tells the cells of one run from those of the others. The first run has none.
+func mark(run int) string { return strings.Repeat("†", run) }
+
+// difference names the versions in with that usual does not have. Both are an outcome's With.
+func difference(usual, with string) string {
+	versions := strings.NewReplacer(", on ", ", ", ", with ", ", ", " and ", ", ")
+	same := strings.Split(versions.Replace(usual), ", ")
+	own := slices.DeleteFunc(strings.Split(versions.Replace(with), ", "), func(v string) bool { return slices.Contains(same, v) })
+	return strings.Join(own, ", ")
 }
 
 // verdict is the text of a cell, and its footnote if it has one.
