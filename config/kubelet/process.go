@@ -236,7 +236,8 @@ func SocketPath(endpoint string) string {
 // Named lists the node's own processes whose argv[0] has this base name, in the order of their
 // numbers. Processes in pods are left out: there any program may use that name, and pass files that
 // take a gibibyte to read. A kubelet runs as root, and in the PID namespace of the node, like CRI-O
-// and cleave.
+// and cleave. Also left out are processes that only print their version or help, and children that
+// have not called exec yet.
 func (r Reader) Named(ctx context.Context, name string) ([]int, error) {
 	return r.matching(ctx, func(first string) bool { return filepath.Base(first) == name })
 }
@@ -258,7 +259,7 @@ func (r Reader) matching(ctx context.Context, matches func(string) bool) ([]int,
 		}
 		args, err := r.args(pid)
 		// A process that has ended does not count; a kernel thread and a zombie have no arguments.
-		if err == nil && len(args) > 0 && matches(args[0]) && r.ofNode(pid) {
+		if err == nil && len(args) > 0 && matches(args[0]) && r.ofNode(pid) && !r.transient(pid, args) {
 			out = append(out, pid)
 		}
 	}
@@ -423,17 +424,23 @@ func (r Reader) StartedAt(pid int) (time.Time, error) {
 }
 
 func parseStarted(stat string) (uint64, error) {
+	const starttime = 22
+	return statNumber(stat, starttime)
+}
+
+// statNumber reads a field of /proc/PID/stat that follows the name. They are numbered from 1.
+func statNumber(stat string, field int) (uint64, error) {
 	end := strings.LastIndexByte(stat, ')')
 	fields := strings.Fields(stat[end+1:])
-	const starttime = 22 - 3 // the first field after the name is the third
-	if end < 0 || len(fields) <= starttime {
+	const first = 3 // after the name
+	if end < 0 || len(fields) <= field-first {
 		return 0, errors.New("its stat file in /proc is malformed (proc(5))")
 	}
-	ticks, err := strconv.ParseUint(fields[starttime], 10, 64)
+	n, err := strconv.ParseUint(fields[field-first], 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("its time of start in /proc: %w", err)
+		return 0, fmt.Errorf("field %d of its stat file in /proc: %w", field, err)
 	}
-	return ticks, nil
+	return n, nil
 }
 
 // timeOf converts ticks since boot to a time of day.
