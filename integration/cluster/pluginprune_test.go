@@ -72,7 +72,7 @@ func (n pluginNode) prunesBesideCleave() {
 	n.pull("old", 5)
 	n.asks("prune full --yes -v", `(?s)^exit status 0\n.*images.test/old:1\n.*\nDeleted [^\n]*unused image`)
 	n.answers(testImages, `^busybox kept sandbox\s*$`)
-	n.answers("cleave timeline", "by `cleave prune`")
+	n.says("cleave timeline", "by `cleave prune`") // the history is written at most once a second
 }
 
 // deletesPod follows a FIX that deletes a pod. A soft threshold keeps the disk short meanwhile.
