@@ -118,7 +118,8 @@ func TestAnswerThatIsNoStatus(t *testing.T) {
 					t.Errorf("got %q without %q", err, want)
 				}
 			}
-			if tc.not != "" && strings.Contains(err.Error(), tc.not) {
+			// The path has random digits.
+			if tc.not != "" && strings.Contains(strings.ReplaceAll(err.Error(), path, ""), tc.not) {
 				t.Errorf("got %q, which is beside the point", err)
 			}
 		})
