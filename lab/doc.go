@@ -19,7 +19,7 @@
 //   - nspawn: a machine with a real systemd on this machine's kernel
 //   - rootfs: the small Debian that both of them boot
 //   - disk, fuse: a filesystem on a loop device; one whose server is broken
-//   - runtime, cgroup: a private containerd; the machine's cgroup hierarchies
+//   - runtime, cgroup: a private containerd; the machine's cgroup hierarchies, made ready for pods
 //   - image, layers, busybox: images, the registry that serves them, and what is in them
 //
 // Kubernetes:

@@ -31,8 +31,7 @@ func run(m *testing.M) int {
 	if os.Geteuid() != 0 {
 		return m.Run() // every test checks its own requirements
 	}
-	var dir string
-	inside, status, err := namespaces.Reexec(func() (err error) {
+	inside, status, err := namespaces.Reexec(func(dir string) error {
 		ctx := context.Background()
 		if _, err := bin.Get(ctx, os.Stderr, "containerd", "shim", "kubelet", "apiserver", "etcd"); err != nil {
 			return err
@@ -40,18 +39,12 @@ func run(m *testing.M) int {
 		if os.Getenv(cleaveEnv) != "" {
 			return nil
 		}
-		if dir, err = os.MkdirTemp("", "cleave-crio"); err != nil {
-			return err
-		}
 		binary, err := program.Build(ctx, dir, program.Race)
 		if err != nil {
 			return err
 		}
 		return os.Setenv(cleaveEnv, binary)
 	})
-	if dir != "" {
-		defer os.RemoveAll(dir) //nolint:errcheck,forbidigo // contains only the built program
-	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

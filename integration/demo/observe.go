@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"github.com/cleave-cri/cleave/lab/wait"
 	"path/filepath"
 	"time"
 )
@@ -82,7 +83,7 @@ func (d *demo) settle(ctx context.Context, rep *report) error {
 		d.say(*rep, rep.note(layers, since))
 		if done(*rep, layers, since) {
 			err := d.collect(ctx, rep, written)
-			if err != nil || since > settleLimit || failed(rep.claims()) == nil {
+			if err != nil || since > wait.Limit(settleLimit) || failed(rep.claims()) == nil {
 				return err
 			}
 		}
@@ -96,7 +97,7 @@ func (d *demo) settle(ctx context.Context, rep *report) error {
 
 // done says whether enough rounds were made.
 func done(rep report, layers []layer, since time.Duration) bool {
-	return since > settleLimit || rep.directKnew > 0 && known(layers, throughSide)
+	return since > wait.Limit(settleLimit) || rep.directKnew > 0 && known(layers, throughSide)
 }
 
 // collect repeats all requests once, so that all figures are of the same time.

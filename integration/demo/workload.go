@@ -92,7 +92,7 @@ func (d *demo) locate(ctx context.Context, w *workload) error {
 
 // awaitWritten waits until a workload runs and has written to its layer what the scenario says.
 func (d *demo) awaitWritten(ctx context.Context, w *workload) error {
-	ctx, cancel := context.WithTimeout(ctx, writeLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(writeLimit))
 	defer cancel()
 	return wait.Until(ctx, "pod "+w.name+" has written everything", func() error {
 		if err := d.locate(ctx, w); err != nil {

@@ -28,7 +28,7 @@ func run(m *testing.M) int {
 	if os.Geteuid() != 0 {
 		return m.Run() // every test checks its own requirements
 	}
-	inside, status, err := namespaces.Reexec(func() error {
+	inside, status, err := namespaces.Reexec(func(string) error {
 		_, err := bin.Get(context.Background(), os.Stderr, "apiserver", "etcd")
 		return err
 	})

@@ -45,29 +45,25 @@ type Cgroup struct {
 
 // NewCgroup makes one. With a limit of 0 it has none.
 func NewCgroup(run *cleanup.Run, name string, limitBytes int64) (Cgroup, error) {
-	c, err := newCgroup(run, name, "memory", "memory")
+	c, err := newCgroup(run, name, "memory")
 	if err == nil && limitBytes > 0 {
 		err = os.WriteFile(c.file("memory.limit_in_bytes", "memory.max"), []byte(strconv.FormatInt(limitBytes, 10)), 0o600)
 	}
 	return c, err
 }
 
-// newCgroup makes one for a controller, by its names in both versions.
-func newCgroup(run *cleanup.Run, name, v1, v2 string) (Cgroup, error) {
+// newCgroup makes one for a controller, by its name in version 1. In version 2 the run's cgroup passes on all.
+func newCgroup(run *cleanup.Run, name, v1 string) (Cgroup, error) {
 	all, err := cgroup.Hierarchies()
 	if err != nil {
 		return Cgroup{}, err
 	}
-	c := Cgroup{dir: "/sys/fs/cgroup"}
+	c := Cgroup{dir: cgroup.Mount}
 	if i := slices.IndexFunc(all, func(h cgroup.Hierarchy) bool { return h.Has(v1) }); i >= 0 {
 		c.dir, err = all[i].Own()
 		c.v1 = true
 	}
-	parent := filepath.Join(c.dir, run.Cgroup())
-	c.dir = filepath.Join(parent, name)
-	if err = errors.Join(err, os.MkdirAll(parent, 0o755)); err == nil && !c.v1 {
-		err = os.WriteFile(parent+"/cgroup.subtree_control", []byte("+"+v2), 0o600)
-	}
+	c.dir = filepath.Join(c.dir, run.Cgroup(), name)
 	return c, errors.Join(err, os.MkdirAll(c.dir, 0o755))
 }
 
@@ -109,7 +105,7 @@ func (c Cgroup) Empty() error {
 
 // Slow returns a line for the shell after which it may read from a block device only so often in a second.
 func Slow(run *cleanup.Run, device fsstats.Device, perSecond int) (enter string, _ error) {
-	c, err := newCgroup(run, "slow", "blkio", "io")
+	c, err := newCgroup(run, "slow", "blkio")
 	limit := fmt.Sprintf("%s riops=%d", device, perSecond)
 	if c.v1 {
 		limit = fmt.Sprintf("%s %d", device, perSecond)

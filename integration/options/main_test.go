@@ -31,7 +31,7 @@ const cleaveEnv = "CLEAVE_OPTIONS"
 func TestMain(m *testing.M) {
 	scenarionode.Main()
 	if os.Getenv(cleaveEnv) != "" {
-		inside, status, err := namespaces.Reexec(func() error {
+		inside, status, err := namespaces.Reexec(func(string) error {
 			peers, err := bin.Get(context.Background(), os.Stderr, "containerd", "kubelet", "apiserver", "etcd")
 			for _, p := range peers {
 				err = errors.Join(err, os.Setenv("PATH", filepath.Dir(p)+":"+os.Getenv("PATH")))

@@ -12,14 +12,15 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/flock"
 	"github.com/cleave-cri/cleave/lab/node"
 )
 
 // Program is one build of cleave.
 type Program struct {
-	build func(ctx context.Context, dir string) (string, error)
-	dir   string
+	build  func(ctx context.Context, dir string) (string, error)
+	folder *folder
 
 	once sync.Once
 	path string
@@ -62,24 +63,57 @@ func Build(ctx context.Context, dir string, race bool, tags ...string) (string, 
 // Path builds the program if that has not been done, and returns its path.
 func (p *Program) Path(t testing.TB) string {
 	t.Helper()
-	p.once.Do(func() { p.path, p.err = p.build(context.WithoutCancel(t.Context()), p.dir) })
+	p.once.Do(func() {
+		ctx := context.WithoutCancel(t.Context())
+		dir, err := p.folder.path(ctx)
+		if err != nil {
+			p.err = err
+			return
+		}
+		p.path, p.err = p.build(ctx, dir)
+	})
 	if p.err != nil {
 		t.Fatal(p.err)
 	}
 	return p.path
 }
 
-// Run runs a package's tests, which may use these programs, and removes the programs. It returns
-// the status to exit with. TestMain calls it.
+// Run runs a package's tests, which may use these programs, and returns the status to exit with.
+// TestMain calls it, after cleanup.Main.
 func Run(m *testing.M, programs ...*Program) int {
-	dir, err := os.MkdirTemp("", "cleave-test")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir) //nolint:errcheck,forbidigo // contains only the built programs
+	var shared folder
 	for _, p := range programs {
-		p.dir = dir
+		p.folder = &shared
 	}
-	return m.Run()
+	status := m.Run()
+	if shared.run == nil {
+		return status
+	}
+	if err := shared.run.Close(context.Background()); err != nil { //nolint:forbidigo // TestMain has no context
+		fmt.Fprintln(os.Stderr, err)
+		return cmp.Or(status, 1)
+	}
+	return status
+}
+
+// folder holds the programs of a package. It is a lab run, so it is removed however the tests end. It
+// is made at its first use: test programs also run as stand-ins for others, such as the kubelet.
+type folder struct {
+	once sync.Once
+	run  *cleanup.Run
+	err  error
+}
+
+func (f *folder) path(ctx context.Context) (string, error) {
+	f.once.Do(func() {
+		var o cleanup.Options
+		if user := os.Geteuid(); user != 0 { // the usual base may be root's
+			o.Base = filepath.Join(os.TempDir(), fmt.Sprint(cleanup.BaseName, "-", user))
+		}
+		f.run, f.err = cleanup.StartRun(ctx, o)
+	})
+	if f.err != nil {
+		return "", f.err
+	}
+	return f.run.Dir(), nil
 }

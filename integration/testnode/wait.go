@@ -20,7 +20,7 @@ func Must(t testing.TB, errs ...error) {
 
 // Context ends after limit, or with the test.
 func Context(t testing.TB, limit time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Limit(limit))
 	t.Cleanup(cancel)
 	return ctx
 }

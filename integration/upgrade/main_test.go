@@ -6,7 +6,6 @@ package upgrade
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,9 +25,6 @@ func init() { runtime.LockOSThread() }
 func TestMain(m *testing.M) {
 	cleanup.Main()
 	fakekubelet.Main()
-	// cleave runs its kubelet, which is this program, to get its version: that ends here, before
-	// there is a folder to remove.
-	flag.Parse()
 	os.Exit(program.Run(m, cleave))
 }
 

@@ -1,5 +1,6 @@
 // Package cgroup lists the cgroup hierarchies of this machine and makes cgroups in them, for
-// version 1, version 2 and both together. lab/sweep removes them.
+// version 1, version 2 and both together, on a host and in a privileged container. lab/sweep removes
+// them.
 package cgroup
 
 import (
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
@@ -15,6 +17,10 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/lib/process"
 )
+
+// Mount is where runc and the kubelet expect cgroups: version 2 itself, or a folder with a mount for
+// each hierarchy.
+const Mount = "/sys/fs/cgroup"
 
 // Hierarchy is one mounted cgroup tree.
 type Hierarchy struct {
@@ -26,7 +32,7 @@ type Hierarchy struct {
 	options []string
 }
 
-// Hierarchies lists those that this process can reach.
+// Hierarchies lists those that this process sees at [Mount].
 func Hierarchies() ([]Hierarchy, error) {
 	mounts, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("cgroup", "cgroup2"))
 	if err != nil {
@@ -34,9 +40,13 @@ func Hierarchies() ([]Hierarchy, error) {
 	}
 	var all []Hierarchy
 	for _, m := range mounts {
-		if _, err := os.Stat(m.Mountpoint); err != nil {
-			continue // another mount covers it
+		if m.Mountpoint != Mount && filepath.Dir(m.Mountpoint) != Mount {
+			continue
 		}
+		if _, err := os.Stat(filepath.Join(m.Mountpoint, procsFile)); err != nil {
+			continue // another filesystem covers it
+		}
+		all = slices.DeleteFunc(all, func(covered Hierarchy) bool { return covered.Mountpoint == m.Mountpoint })
 		h := Hierarchy{Mountpoint: m.Mountpoint, Root: m.Root, FSType: m.FSType}
 		if m.FSType == "cgroup" {
 			h.options = strings.Split(m.VFSOptions, ",")
@@ -45,6 +55,10 @@ func Hierarchies() ([]Hierarchy, error) {
 	}
 	return all, nil
 }
+
+// Unified reports whether this is the only hierarchy, of version 2. Beside hierarchies of version 1,
+// programs use no controller of version 2.
+func (h Hierarchy) Unified() bool { return h.FSType == "cgroup2" && h.Mountpoint == Mount }
 
 // Has says whether this is the hierarchy of these controllers, the second field of a line of
 // /proc/PID/cgroup. It is empty for version 2.
@@ -68,10 +82,19 @@ func (h Hierarchy) Own() (string, error) {
 	}
 	for _, g := range groups {
 		if h.Has(strings.Join(g.Controllers, ",")) {
-			return filepath.Join(h.Mountpoint, g.Path), nil
+			return h.folderOf(g.Path), nil
 		}
 	}
 	return h.Mountpoint, nil
+}
+
+// folderOf returns the folder of a cgroup that /proc/PID/cgroup names. A container without a cgroup
+// namespace reads the host's paths there, but has only its own cgroup mounted.
+func (h Hierarchy) folderOf(path string) string {
+	if below, ok := strings.CutPrefix(path+"/", h.Root+"/"); ok {
+		path = below
+	}
+	return filepath.Join(h.Mountpoint, path)
 }
 
 // Make creates a cgroup in one that exists; dir is its folder below the mountpoint. A new cpuset is
@@ -94,4 +117,41 @@ func (h Hierarchy) Make(dir string) error {
 		}
 	}
 	return nil
+}
+
+// procsFile lists the processes of a cgroup, and takes one that is to be moved there.
+const procsFile = "cgroup.procs"
+
+// Enter moves a process into the cgroup with that folder.
+func Enter(dir string, pid int) error {
+	return write(dir, procsFile, strconv.Itoa(pid))
+}
+
+// Populated reports whether a cgroup or one below it has processes.
+func Populated(dir string) bool {
+	if pids, err := words(dir, procsFile); err == nil && len(pids) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(Children(dir), Populated)
+}
+
+// Children returns the folders of the cgroups in a cgroup; none if that has been removed.
+func Children(dir string) []string {
+	entries, _ := os.ReadDir(dir) //nolint:errcheck // see above
+	var dirs []string
+	for _, e := range entries {
+		if e.IsDir() {
+			dirs = append(dirs, filepath.Join(dir, e.Name()))
+		}
+	}
+	return dirs
+}
+
+func words(dir, file string) ([]string, error) {
+	text, err := os.ReadFile(filepath.Join(dir, file))
+	return strings.Fields(string(text)), err
+}
+
+func write(dir, file, value string) error {
+	return os.WriteFile(filepath.Join(dir, file), []byte(value), 0o644)
 }

@@ -23,15 +23,15 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/flock"
 	"github.com/cleave-cri/cleave/lab/sweep"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (
 	// processEnv marks a cleanup process; the value is the run's folder.
 	processEnv = "CLEAVE_LAB_CLEANUP"
-	// cgroupPrefix begins the name of every run's cgroup.
-	cgroupPrefix = "cleave-lab-"
 	// keepByte in the pipe makes the cleanup process exit and leave everything as it is.
 	keepByte = 'k'
 	// readyByte is what the cleanup process writes once it has the pipe.
@@ -44,6 +44,9 @@ const (
 	startLimit = 20 * time.Second
 	cleanLimit = 2 * time.Minute
 )
+
+// BaseName is the folder in the temporary folder that holds the runs.
+const BaseName = "cleave-lab"
 
 // Options of a run. The zero value is usable.
 type Options struct {
@@ -100,13 +103,13 @@ func watch(dir string) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("wait for the end of the run: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), cleanLimit) //nolint:forbidigo // called by the cleanup process's main
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Limit(cleanLimit)) //nolint:forbidigo // called by the cleanup process's main
 	defer cancel()
 	return clean(ctx, dir)
 }
 
-// StartRun makes a run: it cleans up after dead runs, creates the folder and starts the cleanup
-// process. ctx limits only the start.
+// StartRun makes a run: it cleans up after dead runs, creates the folder, starts the cleanup
+// process and, as root, prepares the run's cgroup. ctx limits only the start.
 func StartRun(ctx context.Context, o Options) (*Run, error) {
 	if os.Getenv(processEnv) != "" {
 		return nil, errors.New("start a lab run: this process was started as a cleanup process; call cleanup.Main first in main or TestMain")
@@ -142,6 +145,12 @@ func StartRun(ctx context.Context, o Options) (*Run, error) {
 		cleaned := clean(context.WithoutCancel(ctx), run.dir)
 		return nil, errors.Join(err, cleaned, run.lock.Close())
 	}
+	if os.Geteuid() != 0 {
+		return run, nil
+	}
+	if err := cgroup.Prepare(ctx, run.Cgroup()); err != nil {
+		return nil, errors.Join(err, run.Close(context.WithoutCancel(ctx)))
+	}
 	return run, nil
 }
 
@@ -163,7 +172,7 @@ func makeRun(ctx context.Context, base string) (*Run, error) {
 
 // startCleanup starts the cleanup process and waits until it has the pipe.
 func (r *Run) startCleanup(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(startLimit))
 	defer cancel()
 	theirs, ours, err := os.Pipe()
 	if err != nil {
@@ -333,6 +342,9 @@ func clean(ctx context.Context, dir string) error {
 	if err := sweep.All(ctx, s); err != nil {
 		return err
 	}
+	if err := sweep.Shared(ctx); err != nil {
+		return err
+	}
 	// If this process is killed from here on, the next run cleans the folder: the mark is removed
 	// first, the lock last.
 	if err := os.Remove(filepath.Join(dir, keepFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -342,7 +354,7 @@ func clean(ctx context.Context, dir string) error {
 }
 
 func scope(dir string) sweep.Scope {
-	return sweep.Scope{Dir: dir, Cgroup: cgroupPrefix + filepath.Base(dir), Last: lockFile}
+	return sweep.Scope{Dir: dir, Cgroup: cgroup.Prefix + filepath.Base(dir), Last: lockFile}
 }
 
 type claim struct {
@@ -402,7 +414,7 @@ func openLock(dir string) (*os.File, error) {
 		return lock, err
 	}
 	info, statErr := os.Lstat(dir)
-	if statErr != nil || time.Since(info.ModTime()) < cleanLimit {
+	if statErr != nil || time.Since(info.ModTime()) < wait.Limit(cleanLimit) {
 		return nil, err
 	}
 	return os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -413,7 +425,7 @@ func openLock(dir string) (*os.File, error) {
 func (o Options) base() (string, error) {
 	base := o.Base
 	if base == "" {
-		base = filepath.Join(os.TempDir(), "cleave-lab")
+		base = filepath.Join(os.TempDir(), BaseName)
 	}
 	if err := os.MkdirAll(base, 0o700); err != nil {
 		return "", fmt.Errorf("make the folder for lab runs: %w", err)

@@ -11,13 +11,14 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/cleave-cri/cleave/internal/lib/tcpport"
-	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/namespaces"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // KubeletOptions configure a kubelet.
@@ -34,8 +35,7 @@ type KubeletOptions struct {
 	// Containerd is the path of containerd's own socket. The kubelet's cAdvisor asks it about
 	// sandboxes, at a path that can't be configured; a link is created there. Required.
 	Containerd string
-	// Cgroup is a cgroup for all pods, without leading slash, created below the root of each
-	// hierarchy. Required: a second kubelet on the root ends the pods of the first (TH-6).
+	// Cgroup is the cgroup of the lab run, for all pods. Required: a second kubelet on the root ends the pods of the first (TH-6).
 	Cgroup string
 	// Settings are additional keys of its configuration; they override the defaults here.
 	Settings map[string]any
@@ -78,8 +78,8 @@ func NewKubelet(writeKubeconfig func(path string) error, o KubeletOptions) (*Kub
 			return nil, fmt.Errorf("prepare a kubelet: %w", err)
 		}
 	}
-	if err := makeCgroups(o.Cgroup); err != nil {
-		return nil, err
+	if o.Cgroup == "" {
+		return nil, errors.New("prepare a kubelet: it needs a cgroup of its own")
 	}
 	if err := linkContainerd(o.Containerd); err != nil {
 		return nil, err
@@ -105,8 +105,9 @@ func NewKubelet(writeKubeconfig func(path string) error, o KubeletOptions) (*Kub
 		"cgroupRoot":     "/" + o.Cgroup, "cgroupDriver": "cgroupfs", "failCgroupV1": false, "failSwapOn": false,
 		"enforceNodeAllocatable": []string{"none"},
 		"podLogsDir":             logs, "staticPodPath": manifests,
-		"volumePluginDir":           filepath.Join(o.Dir, "plugins"),
-		"nodeStatusReportFrequency": "10s", "nodeStatusUpdateFrequency": "2s", "syncFrequency": "10s",
+		"volumePluginDir": filepath.Join(o.Dir, "plugins"),
+		// The second is also how long the kubelet waits for the API server.
+		"nodeStatusReportFrequency": "10s", "nodeStatusUpdateFrequency": wait.Limit(2 * time.Second).String(), "syncFrequency": "10s",
 		"shutdownGracePeriod": "0s",
 	}
 	maps.Copy(settings, o.Settings)
@@ -128,23 +129,6 @@ func NewKubelet(writeKubeconfig func(path string) error, o KubeletOptions) (*Kub
 		health:    portOf(settings["healthzPort"], ports[2]),
 		manifests: manifests, kubeconfig: filepath.Join(o.Dir, kubeconfigFile),
 	}, nil
-}
-
-// makeCgroups creates a cgroup below the root of every hierarchy. The lab run's cleanup removes it.
-func makeCgroups(name string) error {
-	if name == "" {
-		return errors.New("prepare a kubelet: it needs a cgroup of its own")
-	}
-	hierarchies, err := cgroup.Hierarchies()
-	if err != nil {
-		return err
-	}
-	for _, h := range hierarchies {
-		if err := h.Make(filepath.Join(h.Mountpoint, name)); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // linkContainerd puts a link to containerd's socket where cAdvisor looks for it. /run is the lab's

@@ -63,7 +63,7 @@ func (p *process) start(ctx context.Context, answers func(context.Context) error
 		_ = cmd.Wait() //nolint:errcheck // how it ended is in its log
 		close(end)
 	}()
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(startLimit))
 	defer cancel()
 	var last error
 	if err := wait.Poll(ctx, 50*time.Millisecond, end, func() bool { last = answers(ctx); return last == nil }); err != nil {
@@ -83,7 +83,7 @@ func (p *process) signal(ctx context.Context, s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop %s: %w", p.name(), err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, stopLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(stopLimit))
 	defer cancel()
 	select {
 	case <-p.end:

@@ -36,6 +36,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/podapi"
 	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (
@@ -137,7 +138,7 @@ func Start(ctx context.Context, o Options) (*Kubelet, error) {
 
 // wait waits until the process reports that it is ready.
 func (k *Kubelet) wait(ctx context.Context, heard *os.File) error {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(startLimit))
 	defer cancel()
 	defer heard.Close()                                                              //nolint:errcheck // only read
 	stop := context.AfterFunc(ctx, func() { _ = heard.SetReadDeadline(time.Now()) }) //nolint:errcheck // pipes have deadlines

@@ -21,7 +21,7 @@ func Take(ctx context.Context, path string, waiting func()) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open lock: %w", err)
 	}
-	return take(ctx, file, waiting)
+	return TakeOpen(ctx, file, waiting)
 }
 
 // TakeFolder is Take for a folder, which has to exist: processes that lock the same one take turns.
@@ -30,10 +30,11 @@ func TakeFolder(ctx context.Context, path string, waiting func()) (*os.File, err
 	if err != nil {
 		return nil, fmt.Errorf("open folder to lock: %w", err)
 	}
-	return take(ctx, folder, waiting)
+	return TakeOpen(ctx, folder, waiting)
 }
 
-func take(ctx context.Context, file *os.File, waiting func()) (*os.File, error) {
+// TakeOpen is Take for a file that is open already. After an error the file is closed.
+func TakeOpen(ctx context.Context, file *os.File, waiting func()) (*os.File, error) {
 	tick := time.NewTicker(retryEvery)
 	defer tick.Stop()
 	for reported := false; ; reported = true {

@@ -17,6 +17,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/cleave-cri/cleave/lab/cgroup"
+	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/flock"
 )
 
@@ -35,17 +37,27 @@ const Address = "10.253.0.1"
 // IPC and cgroups, with an empty /run, /var/log and /var/lib/kubelet, and plain files in place of
 // [KubeletSysctls]. It starts the program again inside, and returns true there. Outside it returns
 // false when the inner program has ended, with the status to exit with. prepare runs outside before
-// that: use it for everything that needs the machine's network.
+// that, unless it is nil: use it for everything that needs the machine's network. It gets a folder
+// that lasts as long as the program.
 //
 // It must be called by main or TestMain, right after cleanup.Main. Mounts and interfaces made
 // inside disappear with the last process inside.
-func Reexec(prepare func() error) (inside bool, status int, err error) {
+func Reexec(prepare func(dir string) error) (inside bool, status int, err error) {
+	ctx := context.Background() //nolint:forbidigo // main calls this before it has a context; each wait has a limit
 	if os.Getenv(insideEnv) != "" {
 		// A program started from here, such as a shell, must not count as the process inside.
-		return true, 0, errors.Join(os.Unsetenv(insideEnv), setUpNamespaces())
+		return true, 0, errors.Join(os.Unsetenv(insideEnv), setUpNamespaces(ctx))
 	}
-	if err := prepare(); err != nil {
+	// Its start also cleans up after dead runs, whose mounts and cgroups can't be seen inside.
+	run, err := cleanup.StartRun(ctx, cleanup.Options{Log: os.Stderr})
+	if err != nil {
 		return false, 1, err
+	}
+	defer func() { err = errors.Join(err, run.Close(ctx)) }()
+	if prepare != nil {
+		if err := prepare(run.Dir()); err != nil {
+			return false, 1, err
+		}
 	}
 	child := exec.Command("/proc/self/exe", os.Args[1:]...)
 	child.Args[0] = os.Args[0]
@@ -54,21 +66,21 @@ func Reexec(prepare func() error) (inside bool, status int, err error) {
 	// Go makes the copied mounts private before the program begins. The process inside ends with
 	// the one outside, whatever ends that.
 	child.SysProcAttr = &syscall.SysProcAttr{
-		Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC,
+		Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC | syscall.CLONE_NEWCGROUP,
 		Pdeathsig:    syscall.SIGKILL,
 	}
-	group, err := newGroup()
+	group, err := newGroup(ctx)
 	if err != nil {
 		return false, 1, err
 	}
-	if len(group.in) > 0 {
-		child.SysProcAttr.Unshareflags |= syscall.CLONE_NEWCGROUP // whose roots are the present cgroups
-	}
-	defer func() { err = errors.Join(err, group.remove()) }()
-	// The kernel sends that signal when the thread that started the process ends.
+	defer func() { err = errors.Join(err, group.remove(ctx)) }()
 	started, ended := make(chan error), make(chan error, 1)
-	go func() { _ = onThread(func() error { return start(child, started, ended) }) }() //nolint:errcheck // the channels report the error
-	if err := errors.Join(<-started, group.back()); err != nil {
+	err = group.within(child.SysProcAttr, func() error {
+		// The kernel sends that signal when the thread that started the process ends.
+		go func() { _ = onThread(func() error { return start(child, started, ended) }) }() //nolint:errcheck // the channels report the error
+		return <-started
+	})
+	if err != nil {
 		return false, 1, fmt.Errorf("start this program in namespaces of its own: %w", err)
 	}
 	signals := make(chan os.Signal, 8)
@@ -96,15 +108,15 @@ func Reexec(prepare func() error) (inside bool, status int, err error) {
 // know them; starting then takes most of a minute, and figures of pods come late. The reservation
 // ends when the returned closer is closed, or with this process.
 func ReserveForKubelet(ctx context.Context, waiting func()) (io.Closer, error) {
-	dir := cgroups
-	all, err := ownCgroups()
-	if err == nil && len(all) > 0 {
+	all, err := cgroup.Hierarchies()
+	if err != nil {
+		return nil, err
+	}
+	dir := cgroup.Mount
+	if len(all) > 0 {
 		dir = all[0].Mountpoint
 	}
-	var lock io.Closer
-	if err == nil {
-		lock, err = flock.TakeFolder(ctx, dir, waiting)
-	}
+	lock, err := flock.TakeFolder(ctx, dir, waiting)
 	if err != nil {
 		return nil, fmt.Errorf("reserve the cgroups for a kubelet: %w", err)
 	}
@@ -121,14 +133,14 @@ func start(cmd *exec.Cmd, started, ended chan<- error) error {
 }
 
 // setUpNamespaces prepares the namespaces of this process for use.
-func setUpNamespaces() error {
+func setUpNamespaces(ctx context.Context) error {
 	if err := loopbackUp(); err != nil {
 		return fmt.Errorf("set up the loopback of the network namespace: %w", err)
 	}
 	if err := addAddress("lo:1", Address); err != nil {
 		return fmt.Errorf("add the address %s to the network namespace: %w", Address, err)
 	}
-	if err := errors.Join(unmountOthers(), remountCgroups()); err != nil {
+	if err := errors.Join(unmountOthers(), setUpCgroups(ctx)); err != nil {
 		return err
 	}
 	for _, dir := range emptied {
@@ -191,13 +203,15 @@ func emptyBeside(dir, empty string) error {
 	return nil
 }
 
-// unmountOthers unmounts copies of other runs' mounts, of loop devices and of overlays on them:
-// they would keep the devices busy after the other runs have unmounted them. These processes see
-// only their own lab's mounts.
+// unmountOthers unmounts the copies of other runs' and tests' mounts: they would keep loop devices
+// busy after their owners have unmounted them.
 func unmountOthers() error {
+	here, err := os.Getwd()
+	if err != nil {
+		return err
+	}
 	mounts, err := mountinfo.GetMounts(func(i *mountinfo.Info) (skip, stop bool) {
-		theirs := strings.HasPrefix(i.Source, "/dev/loop") || i.FSType == "overlay" || strings.HasPrefix(i.Mountpoint, os.TempDir()+"/")
-		return !theirs || i.Mountpoint == "/", false
+		return !isOthers(i.Mountpoint, os.TempDir(), here), false
 	})
 	if err != nil {
 		return fmt.Errorf("list the copied mounts: %w", err)
@@ -209,6 +223,21 @@ func unmountOthers() error {
 		}
 	}
 	return nil
+}
+
+// isOthers reports whether a mount is a run's or a test's. They mount in temporary folders only, which
+// may be others than this program's. The checkout or a compiler may be on a loop device too.
+func isOthers(mountpoint, tempDir, workingDir string) bool {
+	within := func(path, dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }
+	if within(tempDir, mountpoint) || within(workingDir, mountpoint) {
+		return false
+	}
+	for _, temporary := range []string{tempDir, "/tmp", "/var/tmp"} {
+		if strings.HasPrefix(mountpoint, temporary+"/") {
+			return true
+		}
+	}
+	return strings.Contains(mountpoint, "/"+cleanup.BaseName+"/")
 }
 
 // addAddress gives an interface's alias an IPv4 address (netdevice(7)).

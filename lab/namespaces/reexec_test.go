@@ -13,8 +13,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cleave-cri/cleave/lab/cgroup"
+	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/namespaces"
 	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/sweep"
 )
 
 // insideEnv makes this program move into its own namespaces, check that they are fit for a kubelet,
@@ -22,10 +25,11 @@ import (
 const insideEnv = "CLEAVE_TEST_NAMESPACES"
 
 func TestMain(m *testing.M) {
+	cleanup.Main()
 	if os.Getenv(insideEnv) == "" {
 		os.Exit(m.Run())
 	}
-	inside, status, err := namespaces.Reexec(func() error { return nil })
+	inside, status, err := namespaces.Reexec(nil)
 	if inside && err == nil {
 		err = stay()
 	}
@@ -44,7 +48,7 @@ func stay() error {
 		return err
 	}
 	defer alone.Close() //nolint:errcheck // it goes with this process
-	groups, err := filepath.Glob("/sys/fs/cgroup/*/cleave-apart-*")
+	groups, err := cgroupsNamed(sweep.ApartPrefix + "*")
 	if err != nil || len(groups) > 0 {
 		return fmt.Errorf("it sees cgroups of others: %v, %w", groups, err)
 	}
@@ -61,14 +65,33 @@ func stay() error {
 	return nil
 }
 
+// cgroupsNamed returns the cgroups that match a pattern, below each root and below this process's own.
+func cgroupsNamed(pattern string) (found []string, _ error) {
+	hierarchies, err := cgroup.Hierarchies()
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range hierarchies {
+		own, err := h.Own()
+		if err != nil {
+			return nil, err
+		}
+		for _, parent := range []string{h.Mountpoint, own} {
+			matches, err := filepath.Glob(filepath.Join(parent, pattern))
+			if err != nil {
+				return nil, err
+			}
+			found = append(found, matches...)
+		}
+	}
+	return found, nil
+}
+
 // TestProgramsHaveTheirOwnCgroups: two programs in their own namespaces don't see each other's
 // cgroups, so that both can have a kubelet, and leave no cgroups behind.
 func TestProgramsHaveTheirOwnCgroups(t *testing.T) {
 	t.Parallel()
 	need.Root(t)
-	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
-		t.Skip("with cgroups of version 2 alone such programs share them")
-	}
 	var all []*exec.Cmd
 	var ends []func() error
 	for range 2 {
@@ -97,7 +120,7 @@ func TestProgramsHaveTheirOwnCgroups(t *testing.T) {
 		if err := cmd.Wait(); err != nil {
 			t.Error(err)
 		}
-		left, err := filepath.Glob(fmt.Sprintf("/sys/fs/cgroup/*/cleave-apart-%d", cmd.Process.Pid))
+		left, err := cgroupsNamed(fmt.Sprint(sweep.ApartPrefix, cmd.Process.Pid))
 		if err != nil || len(left) > 0 {
 			t.Errorf("left are %s, %v", strings.Join(left, ", "), err)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/lab/cleanup"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // RequireEnv is the environment variable that turns skipping into failing.
@@ -94,7 +95,7 @@ func Lab(t testing.TB) *cleanup.Run {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Minute)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), wait.Limit(time.Minute))
 		defer cancel()
 		if err := run.Close(ctx); err != nil {
 			t.Errorf("clean up the lab run: %v", err)

@@ -182,7 +182,7 @@ func (c *Cleave) Release() error {
 // waitFor waits until the socket answers, and if there is a control socket, until the given process
 // answers there.
 func (c *Cleave) waitFor(ctx context.Context, pid int, end <-chan struct{}) error {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(startLimit))
 	defer cancel()
 	if err := wait.Poll(ctx, 10*time.Millisecond, end, func() bool { return c.answers(ctx, pid) }); err != nil {
 		return fmt.Errorf("cleave does not answer: %w\n%s", err, c.LogTail(20))

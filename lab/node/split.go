@@ -156,7 +156,7 @@ func (s *Split) WaitKnown(ctx context.Context, containerd int) error {
 const knownLimit = 3 * time.Minute
 
 func (s *Split) wait(ctx context.Context, limit time.Duration, what string, ok func(snapshotter.Status) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(limit))
 	defer cancel()
 	var st snapshotter.Status
 	var last error

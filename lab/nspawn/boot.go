@@ -119,11 +119,6 @@ func (m *Machine) newCgroups(ctx context.Context) ([]string, error) {
 		if err := errors.Join(h.Make(filepath.Dir(dir)), h.Make(dir)); err != nil {
 			return nil, err
 		}
-		if h.FSType == "cgroup2" {
-			if err := delegate(filepath.Dir(dir)); err != nil {
-				return nil, fmt.Errorf("give the machine's cgroup its controllers: %w", err)
-			}
-		}
 		// Otherwise all machines of the run together would count as one process.
 		machines, err := filepath.Glob(filepath.Join(filepath.Dir(dir), machinePrefix+"*"))
 		if err := errors.Join(err, weigh(filepath.Dir(dir), len(machines)), weigh(dir, m.weight)); err != nil {
@@ -156,15 +151,6 @@ func weigh(dir string, processes int) (err error) {
 			weight := each * min(processes, 100) // the most that cpu.weight takes
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, file), []byte(strconv.Itoa(weight)), 0o644))
 		}
-	}
-	return err
-}
-
-// delegate passes the controllers of a cgroup of version 2 on to its children.
-func delegate(dir string) error {
-	controllers, err := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
-	for name := range strings.FieldsSeq(string(controllers)) {
-		err = errors.Join(err, os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+name), 0o644))
 	}
 	return err
 }

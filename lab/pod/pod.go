@@ -68,7 +68,7 @@ func (c *Client) Close() error { return c.conn.Close() }
 
 // Pull pulls an image and returns its reference, as CRI gives it.
 func (c *Client) Pull(ctx context.Context, image string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, pullLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(pullLimit))
 	defer cancel()
 	answer, err := c.Images.PullImage(ctx, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: image}})
 	if err != nil {
@@ -87,7 +87,7 @@ const (
 // Pin marks an image, by one of its names in containerd, so that it is never garbage collected.
 func (c *Client) Pin(ctx context.Context, name string) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", namespace)
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	images := imagesapi.NewImagesClient(c.conn)
 	got, err := images.Get(ctx, &imagesapi.GetImageRequest{Name: name})
@@ -150,7 +150,7 @@ func (c *Client) Run(ctx context.Context, s Spec) (*Pod, error) {
 			SecurityContext: &runtimeapi.LinuxSandboxSecurityContext{NamespaceOptions: hostNetwork()},
 		},
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	answer, err := c.Runtime.RunPodSandbox(ctx, &runtimeapi.RunPodSandboxRequest{Config: config})
 	if err != nil {
@@ -207,7 +207,7 @@ func (p *Pod) Create(ctx context.Context, s ContainerSpec) (string, error) {
 	if s.Edit != nil {
 		s.Edit(config)
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	answer, err := p.client.Runtime.CreateContainer(ctx, &runtimeapi.CreateContainerRequest{PodSandboxId: p.ID, Config: config, SandboxConfig: p.Config})
 	if err != nil {
@@ -222,7 +222,7 @@ func (p *Pod) Start(ctx context.Context, s ContainerSpec) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	if _, err := p.client.Runtime.StartContainer(ctx, &runtimeapi.StartContainerRequest{ContainerId: id}); err != nil {
 		return "", fmt.Errorf("start container %s in pod %s: %w", s.Name, p.Config.GetMetadata().GetName(), err)
@@ -233,7 +233,7 @@ func (p *Pod) Start(ctx context.Context, s ContainerSpec) (string, error) {
 // Exec runs a command in a container and returns what it wrote to standard output. An exit code
 // other than 0 is an error that includes its standard error.
 func (c *Client) Exec(ctx context.Context, containerID string, command ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	answer, err := c.Runtime.ExecSync(ctx, &runtimeapi.ExecSyncRequest{ContainerId: containerID, Cmd: command})
 	if err != nil {
@@ -247,7 +247,7 @@ func (c *Client) Exec(ctx context.Context, containerID string, command ...string
 
 // Stats returns a container's statistics.
 func (c *Client) Stats(ctx context.Context, containerID string) (*runtimeapi.ContainerStats, error) {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	answer, err := c.Runtime.ContainerStats(ctx, &runtimeapi.ContainerStatsRequest{ContainerId: containerID})
 	if err != nil {
@@ -259,7 +259,7 @@ func (c *Client) Stats(ctx context.Context, containerID string) (*runtimeapi.Con
 // Wait waits until a container has ended and returns its exit code. It asks ten times a second,
 // because events can be lost while the runtime restarts.
 func (c *Client) Wait(ctx context.Context, containerID string) (int32, error) {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	var answer *runtimeapi.ContainerStatusResponse
 	var failed error
@@ -275,7 +275,7 @@ func (c *Client) Wait(ctx context.Context, containerID string) (int32, error) {
 
 // RemoveContainer ends a container at once and removes it.
 func (c *Client) RemoveContainer(ctx context.Context, containerID string) error {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	if _, err := c.Runtime.RemoveContainer(ctx, &runtimeapi.RemoveContainerRequest{ContainerId: containerID}); err != nil {
 		return fmt.Errorf("remove container %s: %w", containerID, err)
@@ -285,7 +285,7 @@ func (c *Client) RemoveContainer(ctx context.Context, containerID string) error 
 
 // Remove ends the pod with all its containers and removes it.
 func (p *Pod) Remove(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	_, stopped := p.client.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: p.ID})
 	_, removed := p.client.Runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: p.ID})

@@ -19,6 +19,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/cleave-cri/cleave/lab/wait"
 	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -171,7 +172,7 @@ func (c *Client) Events(ctx context.Context, namespace string) ([]corev1.Event, 
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 func (c *Client) call(ctx context.Context, method, path string, body, out any) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(callLimit))
 	defer cancel()
 	var content io.Reader
 	if body != nil {

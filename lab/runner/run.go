@@ -72,7 +72,7 @@ type run struct {
 // awaitDecisions waits until cleave makes decisions about the disks: it has found its kubelet, its
 // filesystems and its pods' API server.
 func (r *run) awaitDecisions(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, decisionsLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(decisionsLimit))
 	defer cancel()
 	var known time.Time // when it knew its own kubelet's settings, not those of another lab on this machine
 	err := wait.Until(ctx, "cleave makes decisions about the disks", func() error {
@@ -140,7 +140,7 @@ func (r *run) awaitOpenDeleted(ctx context.Context) {
 	if r.Lab == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, openDeletedLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(openDeletedLimit))
 	defer cancel()
 	for name, bytes := range r.Lab.OpenDeletedAtLeast {
 		for r.openDeleted[name] < bytes && rest(ctx, lookEvery) {

@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // Options configure how a scenario is played.
@@ -155,7 +156,7 @@ func (r *run) logs() error {
 }
 
 func (r *run) close(ctx context.Context, lab *cleanup.Run) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeLimit)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait.Limit(closeLimit))
 	defer cancel()
 	r.step("remove everything")
 	var err error

@@ -256,7 +256,7 @@ func (c *Containerd) Start(ctx context.Context) error {
 
 // ready waits until the runtime reports that it is ready.
 func (c *Containerd) ready(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(startLimit))
 	defer cancel()
 	conn, err := grpc.NewClient(c.Endpoint(), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithConnectParams(grpc.ConnectParams{
 		// Retries start soon and become less frequent: a containerd that hangs must not cost its
@@ -303,7 +303,7 @@ func (c *Containerd) Stop(ctx context.Context) error {
 	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop containerd: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, stopLimit)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(stopLimit))
 	defer cancel()
 	select {
 	case <-c.exited:

@@ -29,7 +29,7 @@ func Enter(o Options) (bool, error) {
 	if err := Machine(nil); err != nil {
 		return false, err
 	}
-	inside, status, err := namespaces.Reexec(func() error { return nil })
+	inside, status, err := namespaces.Reexec(nil)
 	if err == nil && !inside && status != 0 {
 		err = ErrReported
 	}

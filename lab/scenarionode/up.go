@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/flock"
 	"github.com/cleave-cri/cleave/lab/scenario"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // Sizes are the layout of a node without a scenario, and the sizes of its filesystems as the user
@@ -172,7 +173,7 @@ func Up(ctx context.Context, out io.Writer, sizes Sizes, o Options) error {
 			return nil
 		}
 	}
-	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeLimit)
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait.Limit(closeLimit))
 	defer cancel()
 	if ctx.Err() != nil {
 		err = errors.New("interrupted")

@@ -39,6 +39,47 @@ func Cgroups(ctx context.Context, s Scope) error {
 	return nil
 }
 
+// ApartPrefix and the ID of the process that made it name the cgroup of a program in namespaces of its
+// own. Such a cgroup holds runs, and outlives its maker if one of them is kept.
+const ApartPrefix = cgroup.Prefix + "apart-"
+
+// Shared removes the cgroups that runs share, if none uses them any more, and gives the roots of the
+// hierarchies back.
+func Shared(ctx context.Context) error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	hierarchies, err := cgroup.Hierarchies()
+	if err != nil {
+		return err
+	}
+	for _, h := range hierarchies {
+		own, err := h.Own()
+		if err != nil {
+			return err
+		}
+		for _, dir := range slices.Concat(cgroup.Children(h.Mountpoint), cgroup.Children(own)) {
+			if !abandoned(dir) {
+				continue
+			}
+			if err := Cgroup(ctx, dir); err != nil {
+				return err
+			}
+		}
+	}
+	return cgroup.Restore(ctx)
+}
+
+// abandoned reports whether dir is the empty cgroup of a program in its own namespaces that has ended.
+func abandoned(dir string) bool {
+	maker, ok := strings.CutPrefix(filepath.Base(dir), ApartPrefix)
+	if !ok {
+		return false
+	}
+	_, err := os.Stat(filepath.Join("/proc", maker))
+	return errors.Is(err, fs.ErrNotExist) && !cgroup.Populated(dir)
+}
+
 // Thaw thaws all processes in the scope's cgroup.
 func Thaw(s Scope) error {
 	all, err := processes()
@@ -52,7 +93,7 @@ func Thaw(s Scope) error {
 func (s Scope) thaw(p process) error {
 	for _, entry := range p.cgroups {
 		path, ok := strings.CutPrefix(entry, "freezer:")
-		if !ok || s.Cgroup == "" || !strings.Contains(path+"/", "/"+s.Cgroup+"/") {
+		if !ok || !s.hasCgroup(path) {
 			continue
 		}
 		hierarchies, err := cgroup.Hierarchies()
@@ -64,6 +105,12 @@ func (s Scope) thaw(p process) error {
 		}
 	}
 	return nil
+}
+
+// hasCgroup reports whether a path of /proc/PID/cgroup is the scope's cgroup or below it, from
+// whichever cgroup namespace it is seen.
+func (s Scope) hasCgroup(path string) bool {
+	return s.Cgroup != "" && strings.Contains(path+"/", "/"+s.Cgroup+"/")
 }
 
 // Cgroup removes one cgroup and those below it, as soon as their processes have ended.

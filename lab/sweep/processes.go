@@ -106,10 +106,7 @@ func (s Scope) marks(p process) bool {
 	if p.mark != "" && s.holds(p.mark) || s.shim(p) {
 		return true
 	}
-	return s.Cgroup != "" && slices.ContainsFunc(p.cgroups, func(path string) bool {
-		_, name, _ := strings.Cut(path, ":")
-		return name == "/"+s.Cgroup || strings.HasPrefix(name, "/"+s.Cgroup+"/")
-	})
+	return slices.ContainsFunc(p.cgroups, s.hasCgroup)
 }
 
 // shim says whether the process is a shim of a containerd in the scope.

@@ -111,7 +111,7 @@ func (s Scope) holds(path string) bool {
 // until calls done until it returns an empty string, ctx ends or patience runs out. done returns
 // what is still in the way.
 func until(ctx context.Context, done func() (left string, err error)) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(patience))
 	defer cancel()
 	var left string
 	var last error
