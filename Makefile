@@ -14,13 +14,18 @@ TOOLCHAIN := go run ./integration/toolchain
 # With `make -n` it prints the commands of a row; the + before it lets it run then.
 SUITES = go run ./integration/suites $(if $(findstring n,$(firstword -$(MAKEFLAGS))),-n)
 
+# The first line of each target that works only on Linux.
+LINUX_ONLY = @[ "$$(uname -s)" = Linux ] || { \
+  echo "make $@ needs a Linux machine or virtual machine, with root; this is $$(uname -s)."; \
+  echo "These work here: go install ./cmd/kubectl-cleave, GOOS=linux GOARCH=amd64 make build (for a node), go test ./engine/..."; exit 1; } >&2
+
 # As root a test that can't run fails instead of being skipped.
 ifeq ($(shell id -u),0)
 export CLEAVE_REQUIRE_ROOT_TESTS ?= 1
 endif
 
 help: ## List these targets
-	@echo "Root on Debian with Go, make and ca-certificates is enough; the rest is fetched or built."
+	@echo "Root on Debian or Ubuntu with Go, make and ca-certificates is enough; the rest is fetched or built."
 	@sed -n 's/^\([a-zA-Z%-]*\):.*## \(.*\)/\1\t\2/p' $(firstword $(MAKEFILE_LIST)) | while IFS=$$'\t' read -r name what; do printf '  %-13s %s\n' "$${name/\%/NAME}" "$$what"; done
 
 build: ## Build bin/cleave
@@ -28,6 +33,7 @@ build: ## Build bin/cleave
 	@echo "built bin/cleave $(VERSION)"
 
 demo: ## A node with two disks, in one command; KEEP=1 leaves it running, DOWN=1 takes that down
+	$(LINUX_ONLY)
 ifneq ($(filter-out 0 no false,$(DOWN)),)
 	@go run ./integration/demo -down
 else
@@ -38,6 +44,7 @@ else
 endif
 
 test: ## Lint and all quick tests, against real programs; CI runs this
+	$(LINUX_ONLY)
 	+@$(SUITES) $@
 
 lint: ## golangci-lint with the house rules; zero findings
@@ -47,6 +54,7 @@ suites: ## List the suites and benchmarks, with what they need and how long they
 	+@$(SUITES)
 
 test-%: ## Run one suite, or one part of `make test`
+	$(LINUX_ONLY)
 	+@$(SUITES) $@
 
 test-all: ## Run `make test` and all suites in turn, for hours; ONLY=PATTERN and SKIP=PATTERN choose
@@ -111,6 +119,7 @@ toolchain: ## Build all real peers, the kubelet and the API server too (about 12
 	@$(TOOLCHAIN) get all
 
 deps: ## Install missing distribution packages (root), or say which
+	$(LINUX_ONLY)
 	@$(TOOLCHAIN) deps
 
 clean: ## Remove what was built in this checkout; the toolchain's cache stays

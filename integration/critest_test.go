@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
@@ -168,14 +167,10 @@ func (s spec) why() string {
 func critestBothWays(t *testing.T, names []string) (direct, through map[string]spec) {
 	t.Helper()
 	need.Tools(t, "nsenter", "iptables", "ipcmk")
-	if _, err := os.Stat(cniPlugins); err != nil {
-		need.Skip(t, "no CNI plugins: %v", err)
-	}
 	critest, err := bin.Path(t.Context(), "critest")
 	if err != nil {
 		t.Fatal(err)
 	}
-	removeCgroupsAtEnd(t)
 	var own *namespaces.Namespaces
 	n := startNode(t, node.Options{Runtime: func(o *runtime.Options, _ map[string]*disk.Disk) { own = withNetwork(t, o) }})
 	// The registry is in the machine's network, containerd in the namespace.
@@ -199,10 +194,7 @@ func critestBothWays(t *testing.T, names []string) (direct, through map[string]s
 	return side("direct", n.Runtime.Endpoint()), side("through", n.Cleave.Endpoint())
 }
 
-const (
-	cniPlugins = "/usr/lib/cni" // Debian's path
-	podSubnet  = "10.88.0.0/16" // nothing else uses the namespace
-)
+const podSubnet = "10.88.0.0/16" // nothing else uses the namespace
 
 // withNetwork gives a containerd its own network namespace for the pod networks: no bridge, port or
 // packet filter rule is the machine's.
@@ -227,7 +219,7 @@ func withNetwork(t *testing.T, o *runtime.Options) *namespaces.Namespaces {
 	if o.Containerd, err = own.Wrap(wrappers, o.Containerd); err != nil {
 		t.Fatal(err)
 	}
-	o.CNIBinDir, o.CNIConfDir = cniPlugins, conf
+	o.CNIBinDir, o.CNIConfDir = testnode.CNIPlugins(t), conf
 	network, err := json.Marshal(map[string]any{
 		"cniVersion": "1.0.0", "name": "critest",
 		"plugins": []map[string]any{
@@ -421,32 +413,4 @@ func removeAllPods(t *testing.T, n *testnode.Node) {
 			t.Errorf("remove pod %s, left by a spec: %v", p.GetMetadata().GetName(), err)
 		}
 	}
-}
-
-// removeCgroupsAtEnd removes the folder that containerd creates in each hierarchy for pods without
-// a cgroup parent, such as critest's: if it did not exist before and is not in use.
-func removeCgroupsAtEnd(t *testing.T) {
-	t.Helper()
-	folders := func() []string {
-		var all []string
-		for _, pattern := range []string{"/sys/fs/cgroup/k8s.io", "/sys/fs/cgroup/*/k8s.io"} {
-			found, err := filepath.Glob(pattern)
-			if err != nil {
-				t.Fatal(err)
-			}
-			all = append(all, found...)
-		}
-		return all
-	}
-	before := folders()
-	t.Cleanup(func() {
-		for _, f := range folders() {
-			if slices.Contains(before, f) {
-				continue
-			}
-			if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				t.Logf("a cgroup of containerd's stays: %v", err)
-			}
-		}
-	})
 }

@@ -53,13 +53,14 @@ func appsLayer(ctx context.Context, run *cleanup.Run, progress io.Writer) ([]byt
 		return nil, err
 	}
 	packages := strings.Fields(appsPackages)
-	file := filepath.Join(cache, rootfs.Key(packages, nil, packApps)+".tar")
+	recipe := rootfs.Recipe{Release: rootfs.Debian12, Packages: packages}
+	file := filepath.Join(cache, recipe.Key(packApps)+".tar")
 	if layer, err := os.ReadFile(file); !errors.Is(err, os.ErrNotExist) {
 		return layer, err
 	}
 	fmt.Fprintf(progress, "apps: making an image with %s; a minute, then it is cached\n", appsPackages)
 	tree := filepath.Join(run.Dir(), "apps")
-	if err := rootfs.Make(ctx, tree, append(run.Env(), "TMPDIR="+run.Dir()), packages, nil); err != nil {
+	if err := recipe.Make(ctx, tree, append(run.Env(), "TMPDIR="+run.Dir())); err != nil {
 		return nil, err
 	}
 	archive, err := rootfs.Output(ctx, tree, run.Env(), "chroot", tree, "bash", "-ec", packApps)

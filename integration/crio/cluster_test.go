@@ -167,7 +167,7 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 		Split: split,
 		Runtime: func(r *runtime.Options, disks map[string]*disk.Disk) {
 			r.Root = filepath.Join(disks[containerds].Path(), "containerd")
-			r.CNIBinDir, r.CNIConfDir = "/usr/lib/cni", at("cni")
+			r.CNIBinDir, r.CNIConfDir = testnode.CNIPlugins(t), at("cni")
 			r.ConfigVersion = o.containerd.ConfigVersion
 			writeNetwork(t, at("cni"))
 		},

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/integration/chartpod"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/guest"
 	"github.com/cleave-cri/cleave/lab/guestnode"
@@ -27,7 +28,7 @@ func TestCgroupV2(t *testing.T) {
 // withChartPod makes it a node without cleave that has the pod for the chart's values at hand, and these settings of the kubelet.
 func withChartPod(t *testing.T, o *guestnode.Options, values string, kubelet map[string]any) {
 	o.Plain, kubelet["containerRuntimeEndpoint"] = true, "unix:///run/containerd/containerd.sock"
-	guestnode.AddPodNetwork(o, cniPlugins(t))
+	guestnode.AddPodNetwork(o, testnode.CNIPlugins(t))
 	check(t, guestnode.ConfigureKubelet(o, kubelet))
 	runc, err := bin.Get(t.Context(), t.Output(), "runc")
 	check(t, err)

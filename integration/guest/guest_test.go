@@ -8,11 +8,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/cleave-cri/cleave/integration/program"
+	"github.com/cleave-cri/cleave/integration/toolchain/distro"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/guest"
@@ -44,11 +46,16 @@ func lab(t *testing.T) (*cleanup.Run, guest.System) {
 	}
 	need.Tools(t, "qemu-system-x86_64", "mmdebstrap", "mke2fs", "mkfs.xfs")
 	run := need.Lab(t)
-	system, err := guest.Root(t.Context(), run, t.Output())
+	system, err := guest.Root(t.Context(), run, t.Output(), guestPackages())
 	if err != nil {
 		t.Fatal(err)
 	}
 	return run, system
+}
+
+// guestPackages are those of a machine on which `make test` and the machines of lab/nspawn have run.
+func guestPackages() []string {
+	return slices.Concat([]string{"make"}, distro.Tests.Packages(), distro.Nspawn.Packages())
 }
 
 // TestGuestIsARealNode checks what the other tests rely on: systemd as PID 1 with no failed unit,

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/guest"
 	"github.com/cleave-cri/cleave/lab/guestnode"
-	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // TestKubelet runs the test that needs a kubelet, with etcd and an API server beside it. Writable
@@ -33,7 +33,7 @@ func TestKubelet(t *testing.T) {
 func TestCRIO(t *testing.T) {
 	run, system := lab(t)
 	o := withKubernetes(t, "CLEAVE_INSIDE_CRIO")
-	err := guestnode.AddCRIO(&o, cniPlugins(t), map[string]any{
+	err := guestnode.AddCRIO(&o, testnode.CNIPlugins(t), map[string]any{
 		// Thresholds that the test reaches with some hundred mebibytes on a disk of 2 GiB, and no
 		// delays.
 		"evictionHard": map[string]string{
@@ -46,16 +46,6 @@ func TestCRIO(t *testing.T) {
 		t.Fatal(err)
 	}
 	course(t, run, system, "TestCRIO", o)
-}
-
-// cniPlugins is their folder in the distribution's package.
-func cniPlugins(t *testing.T) string {
-	t.Helper()
-	const plugins = "/usr/lib/cni"
-	if _, err := os.Stat(filepath.Join(plugins, "bridge")); err != nil {
-		need.Skip(t, "needs CNI plugins: %v; `make deps` installs them", err)
-	}
-	return plugins
 }
 
 // withKubernetes is a node with etcd, API server and kubelet, which sets a variable to announce
@@ -113,7 +103,13 @@ func course(t *testing.T, run *cleanup.Run, system guest.System, test string, o 
 		t.Fatal(err)
 	}
 	prepared.System, prepared.Limit = system, time.Hour
-	r, err := guest.Run(t.Context(), run, prepared)
+	runGuest(t, run, prepared, test)
+}
+
+// runGuest boots a guest whose command runs one of the tests of package inside.
+func runGuest(t *testing.T, run *cleanup.Run, o guest.Options, test string) {
+	t.Helper()
+	r, err := guest.Run(t.Context(), run, o)
 	t.Logf("the guest lived %s and said:\n%s", r.Took.Round(time.Second), r.Said)
 	if err != nil {
 		keepJournal(t, r)

@@ -113,6 +113,21 @@ func TestReleasedTargets(t *testing.T) {
 	}
 }
 
+// TestOnAnotherSystem: the README's two commands start nothing there, and say what does work.
+func TestOnAnotherSystem(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	need.Program(t, filepath.Join(dir, "uname"), []byte("#!/bin/sh\necho Darwin\n"))
+	need.Program(t, filepath.Join(dir, "go"), []byte("#!/bin/sh\necho go was started\nexit 1\n"))
+	for _, target := range []string{"demo", "test", "test-unit", "deps"} {
+		out, err := runMake(t, target, "PATH="+dir+":"+os.Getenv("PATH"))
+		want := "^make " + target + " needs a Linux machine.* this is Darwin.\nThese work here: .*kubectl-cleave.*\nmake: .*\n$"
+		if err == nil || !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("make %s: %v, want %q in:\n%s", target, err, want, out)
+		}
+	}
+}
+
 func TestAValueStaysOneWord(t *testing.T) {
 	t.Parallel()
 	out, err := runMake(t, "-n", "bench-incidents", "OPTIONS=keep roomBeforePull")

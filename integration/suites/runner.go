@@ -182,6 +182,7 @@ func (j *job) setUp(ctx context.Context, w row) error {
 		if os.Geteuid() != 0 && !j.dry {
 			fmt.Fprintf(j.errs, "%s: not root, so what needs mounts, containerd or cgroups is skipped\n", w.name)
 		}
+		commands = append(commands, process{args: slices.Concat(j.toolchain, []string{"check"})})
 		commands = append(commands, process{args: slices.Concat(j.toolchain, []string{"deps"})})
 	}
 	if w.distro != "" {

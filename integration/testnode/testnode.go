@@ -9,9 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/integration/toolchain/distro"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // patience limits the start of a node and its end: far longer than they should take on a busy
@@ -51,7 +53,7 @@ func Start(t testing.TB, o node.Options) *Node {
 			}
 			t.Logf("containerd's log:\n%s", n.Runtime.LogTail(40))
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), wait.Limit(patience))
 		defer cancel()
 		if err := n.Close(ctx); err != nil {
 			t.Errorf("take the node down: %v", err)
@@ -64,4 +66,14 @@ func Start(t testing.TB, o node.Options) *Node {
 		}
 	})
 	return &Node{Node: n, Client: Dial(t, n.Runtime.Endpoint())}
+}
+
+// CNIPlugins returns the folder with the machine's CNI plugins, or skips the test.
+func CNIPlugins(t testing.TB) string {
+	t.Helper()
+	dir, err := distro.CNIPlugins()
+	if err != nil {
+		need.Skip(t, "%v", err)
+	}
+	return dir
 }

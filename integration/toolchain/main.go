@@ -5,6 +5,7 @@
 //	go run ./integration/toolchain get all                   all but the older versions that only the compatibility matrix runs
 //	go run ./integration/toolchain list                      what it can build
 //	go run ./integration/toolchain releases                  list the releases of cleave that upgrades are tested from, oldest first
+//	go run ./integration/toolchain check                     say in one line why tests can't run here, if they can't
 //	go run ./integration/toolchain deps                      install missing distribution packages
 //	go run ./integration/toolchain deps guest                install those that booting a guest needs
 //	go run ./integration/toolchain deps nspawn               install those that booting a machine under systemd-nspawn needs
@@ -24,9 +25,12 @@ import (
 
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/integration/toolchain/distro"
+	"github.com/cleave-cri/cleave/lab/cleanup"
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 func main() {
+	cleanup.Main()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
@@ -37,7 +41,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, out, progress io.Writer) error {
-	const usage = "usage: toolchain get NAME... | get all | list | releases | deps [guest|nspawn|browser|gdu]"
+	const usage = "usage: toolchain get NAME... | get all | list | releases | check | deps [guest|nspawn|browser|gdu]"
 	if len(args) == 0 {
 		return fmt.Errorf("%s", usage)
 	}
@@ -59,6 +63,8 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	case args[0] == "releases" && len(args) == 1:
 		fmt.Fprintln(out, strings.Join(bin.Releases(), "\n"))
 		return nil
+	case args[0] == "check" && len(args) == 1:
+		return need.Machine(ctx)
 	case args[0] == "deps" && len(args) == 1:
 		return distro.Tests.Ensure(ctx, progress)
 	case args[0] == "deps" && len(args) == 2 && slices.Contains([]distro.Set{distro.Guest, distro.Nspawn, distro.Browser, distro.Gdu}, distro.Set(args[1])):

@@ -10,11 +10,12 @@ import (
 )
 
 // ErrMissing says that no statically linked busybox is installed.
-var ErrMissing = errors.New("no statically linked busybox in /bin or /usr/bin; `make deps` installs it (package busybox-static)")
+var ErrMissing = errors.New("no statically linked busybox in /bin, /usr/bin or /usr/sbin; `make deps` installs it (package busybox-static)")
 
 // Find returns the path of a busybox that needs no shared library, or ErrMissing.
 func Find() (string, error) {
-	for _, path := range []string{"/bin/busybox", "/usr/bin/busybox"} {
+	// Fedora has it in sbin. Alpine and SUSE have it beside one that is linked dynamically.
+	for _, path := range []string{"/bin/busybox", "/usr/bin/busybox", "/usr/sbin/busybox", "/bin/busybox.static", "/usr/bin/busybox-static"} {
 		static, err := isStatic(path)
 		if errors.Is(err, os.ErrNotExist) {
 			continue

@@ -1,6 +1,6 @@
 // Package guest boots a real Linux in qemu, for tests of what this machine's kernel or init can't
-// do: project quota, the controllers of cgroup v2, systemd as PID 1. The guest is the
-// distribution's: its systemd, its kernel, its runc; tests pass their own programs in.
+// do: project quota, the controllers of cgroup v2, systemd as PID 1. The guest is
+// Debian 13: its systemd, its kernel, its runc; tests pass their own programs in.
 //
 // [Root] makes the guest's root filesystem once and keeps it in the cache. [Run] boots it, passes
 // files in, runs one command as a systemd unit and copies out the files that the command left. The

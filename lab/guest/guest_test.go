@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -164,18 +163,14 @@ func TestUnpackStaysInItsFolder(t *testing.T) {
 }
 
 // system makes a root that looks complete.
-func system(t *testing.T, cache, release string) System {
+func system(t *testing.T, dir, release string) System {
 	t.Helper()
-	s := cached(cache, kernel{pkg: kernelPrefix + release, version: "6.1.1-3"})
-	if err := os.MkdirAll(filepath.Dir(s.image), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range []string{s.image, s.kernel} {
-		if err := os.WriteFile(f, nil, 0o600); err != nil {
+	for _, name := range []string{imageFile, kernelPrefix + release} {
+		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return s
+	return cached(dir)
 }
 
 func TestOptionsThatAreRefused(t *testing.T) {
@@ -209,51 +204,18 @@ func TestOptionsThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestNewestCachedRoot(t *testing.T) {
+// TestAnInterruptedRootIsNotUsed: the image is what an attempt leaves last.
+func TestAnInterruptedRootIsNotUsed(t *testing.T) {
 	t.Parallel()
-	cache := t.TempDir()
-	if s, ok := newestCached(cache); ok {
-		t.Errorf("an empty cache gave %v", s)
+	dir := t.TempDir()
+	s := system(t, dir, "6.12.1+deb13-cloud-amd64")
+	if !s.complete() || s.Version != "6.12.1+deb13-cloud-amd64" {
+		t.Errorf("a whole root is %+v", s)
 	}
-	now := time.Now()
-	for i, release := range []string{"6.1.0-9-cloud-amd64", "6.1.0-57-cloud-amd64", "6.1.0-10-cloud-amd64"} {
-		s := system(t, cache, release)
-		at := now.Add(-time.Duration(i) * time.Hour)
-		if release == "6.1.0-57-cloud-amd64" {
-			at = now.Add(time.Hour)
-		}
-		if err := os.Chtimes(s.image, at, at); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if s, ok := newestCached(cache); !ok || s.Version != "6.1.0-57-cloud-amd64" {
-		t.Errorf("got %v, %v; want the one made last", s, ok)
-	}
-	other := filepath.Join(cache, "0123456789abcdef_6.1.1-3_6.1.0-99-cloud-amd64")
-	if err := os.Mkdir(other, 0o700); err != nil {
+	if err := os.Rename(s.image, s.image+".part"); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(other, imageFile), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if s, ok := newestCached(cache); !ok || s.Version != "6.1.0-57-cloud-amd64" {
-		t.Errorf("got %v, %v; the root of another recipe was taken", s, ok)
-	}
-}
-
-func TestKernelOfThePackageLists(t *testing.T) {
-	t.Parallel()
-	const lists = `Package: linux-image-cloud-amd64
-Version: 6.1.1-3
-Provides: linux-latest-modules-6.1.0-5-cloud-amd64, wireguard-modules (= 1.0.0)
-Depends: linux-image-6.1.0-5-cloud-amd64 (= 6.1.1-3)
-`
-	m := kernelDepends.FindStringSubmatch(lists)
-	if m == nil {
-		t.Fatal("no kernel was found")
-	}
-	k := kernel{pkg: m[1], version: m[2]}
-	if want := (kernel{"linux-image-6.1.0-5-cloud-amd64", "6.1.1-3"}); k != want || k.release() != "6.1.0-5-cloud-amd64" {
-		t.Errorf("got %v (%s), want %v", k, k.release(), want)
+	if cached(dir).complete() {
+		t.Error("a root without its image counts as complete")
 	}
 }

@@ -1,16 +1,14 @@
 package guest
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,21 +20,33 @@ import (
 )
 
 const (
-	// kernelPackage depends on the newest kernel for virtual machines: ext4 and NVMe are built in,
-	// so it needs no initrd.
-	kernelPackage = "linux-image-cloud-amd64"
-	// rootSize is the size of the root filesystem in mke2fs's notation. The file is sparse, some
-	// 250 MB of it are written.
+	// fetchKernel unpacks the newest kernel for virtual machines. It has ext4 and NVMe built in, so it
+	// needs no initrd, which installing its package would make.
+	fetchKernel = `cd /tmp
+apt-get download -q $(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: //p')
+dpkg-deb -x linux-image-*.deb kernel
+mv kernel/usr/lib/modules /usr/lib/
+mv kernel/boot/vmlinuz-* /boot/
+rm -r kernel linux-image-*.deb
+depmod $(ls /usr/lib/modules)
+`
+	// allowLogin lets root log in from the guest itself. The server is started only for that.
+	allowLogin = `ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
+cp ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys
+systemctl disable ssh.service
+`
+	// rootSize is the size of the root filesystem in mke2fs's notation. The file is sparse.
 	rootSize = "4G"
 
-	kernelFile = "vmlinuz"
-	imageFile  = "root.img"
+	// kernelPrefix and the kernel's release name its file.
+	kernelPrefix = "vmlinuz-"
+	imageFile    = "root.img"
 )
 
-// guestPackages are installed in the guest in addition to the essential ones and their
-// dependencies. mkfs.xfs runs on the host, because xfsprogs needs python.
-func guestPackages() []string {
-	return []string{"systemd-sysv", "udev", "dbus", "runc", "iproute2", "kmod", "e2fsprogs"}
+// recipe is a Debian 13 with systemd, AppArmor and logins, and with more packages.
+func recipe(more []string) rootfs.Recipe {
+	packages := []string{"apt", "systemd-sysv", "udev", "dbus", "kmod", "iproute2", "apparmor", "libpam-systemd", "openssh-server", "openssh-client"}
+	return rootfs.Recipe{Release: rootfs.Debian13, Packages: append(packages, more...), Script: fetchKernel + allowLogin, Files: rootFiles()}
 }
 
 // The guest's own files. The kubelet and containerd need /etc/hosts: without it no sandbox starts.
@@ -58,7 +68,6 @@ ExecStopPost=/usr/bin/systemctl --no-block poweroff
 StandardOutput=tty
 StandardError=tty
 TTYPath=/dev/ttyS1
-Delegate=yes
 
 [Install]
 WantedBy=multi-user.target
@@ -81,7 +90,16 @@ sync
 echo
 echo "` + exitLine + ` $rc $tarred"
 `
+	// login is the program behind [Login].
+	login = `#!/bin/sh
+systemctl start ssh.service || exit
+exec ssh -n -o BatchMode=yes -o NoHostAuthenticationForLocalhost=yes root@127.0.0.1 "$@"
+`
 )
+
+// Login is a program in the guest that runs its arguments as root runs them after logging in: in a
+// session's scope, and not in a service's cgroup.
+const Login = "/usr/local/lib/guest/login"
 
 // rootFiles are the files that the recipe adds to the root. The masked units would use the serial
 // lines for a login.
@@ -93,6 +111,7 @@ func rootFiles() rootfs.Files {
 		"/etc/systemd/system.conf.d/guest.conf":   {Content: systemdConf},
 		"/etc/systemd/system/guest.service":       {Content: unit},
 		"/usr/local/lib/guest/run":                {Content: script, Mode: 0o755},
+		Login:                                     {Content: login, Mode: 0o755},
 		"/etc/systemd/journald.conf.d/guest.conf": {Content: "[Journal]\nStorage=volatile\n"},
 
 		"/etc/systemd/system/serial-getty@ttyS0.service":            {Link: "/dev/null"},
@@ -106,24 +125,17 @@ func imageArgs(tree, image string) []string {
 	return []string{"-q", "-F", "-t", "ext4", "-m", "0", "-d", tree, image, rootSize}
 }
 
-// recipe is a hash of everything that determines the result except the kernel's version, which is
-// in the name beside it.
-func recipe() string {
-	return rootfs.Key(guestPackages(), rootFiles(), append(imageArgs("", ""), kernelPackage)...)
-}
-
 // System is what a guest boots: a kernel and the image of its root filesystem, both in the cache.
 type System struct {
 	kernel, image string
-	// Version is the kernel's version, as its package names it: 6.1.0-57-cloud-amd64.
+	// Version is the kernel's release, as in uname.
 	Version string
 }
 
-// Root returns the root that guests boot. It makes one if the cache has none for this recipe and
-// for the kernel that the machine's package lists offer: that takes half a minute and needs the
-// distribution's package servers. A machine without package lists uses the newest cached kernel.
-// Temporary files are in the run's folder. Progress is written to progress.
-func Root(ctx context.Context, run *cleanup.Run, progress io.Writer) (_ System, err error) {
+// Root returns the root that guests boot, with these packages of Debian in addition to a plain
+// system's. If the cache has none it makes one, which takes two minutes and needs Debian's package
+// servers. Temporary files are in the run's folder. Progress is written to progress.
+func Root(ctx context.Context, run *cleanup.Run, progress io.Writer, packages []string) (_ System, err error) {
 	if runtime.GOARCH != "amd64" {
 		return System{}, fmt.Errorf("make the guest's root: only for amd64, this is %s", runtime.GOARCH)
 	}
@@ -131,18 +143,8 @@ func Root(ctx context.Context, run *cleanup.Run, progress io.Writer) (_ System, 
 	if err != nil {
 		return System{}, err
 	}
-	kernel, lookErr := newestKernel(ctx)
-	if lookErr != nil {
-		if s, ok := newestCached(cache); ok {
-			return s, nil
-		}
-		return System{}, fmt.Errorf("make the guest's root: %w", lookErr)
-	}
-	s := cached(cache, kernel)
-	if s.complete() {
-		return s, nil
-	}
-	dir := filepath.Dir(s.image)
+	wanted := recipe(packages)
+	dir := filepath.Join(cache, wanted.Key(imageArgs("", "")...))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return System{}, fmt.Errorf("make the guest's cache folder: %w", err)
 	}
@@ -151,22 +153,38 @@ func Root(ctx context.Context, run *cleanup.Run, progress io.Writer) (_ System, 
 		return System{}, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if s.complete() {
+	if s := cached(dir); s.complete() {
 		return s, nil
 	}
-	fmt.Fprintf(progress, "guest: making a root with %s and kernel %s; half a minute, then it is cached\n", strings.Join(guestPackages(), ", "), kernel.version)
+	fmt.Fprintln(progress, "guest: making a root with Debian 13; two minutes, then it is cached")
 	start := time.Now()
-	if err := s.make(ctx, run, kernel); err != nil {
+	if err := makeRoot(ctx, run, wanted, dir); err != nil {
 		return System{}, fmt.Errorf("make the guest's root: %w; if the package servers can't be reached from here, copy %s from a machine that has it", err, dir)
 	}
 	fmt.Fprintf(progress, "guest: root made, %s\n", time.Since(start).Round(time.Second))
-	return s, nil
+	return cached(dir), nil
 }
 
-// cached returns the cache paths for a kernel, whether they exist or not.
-func cached(cache string, k kernel) System {
-	dir := filepath.Join(cache, strings.Join([]string{recipe(), k.version, k.release()}, "_"))
-	return System{kernel: filepath.Join(dir, kernelFile), image: filepath.Join(dir, imageFile), Version: k.release()}
+// cached returns the system in a folder of the cache, which may not be complete.
+func cached(dir string) System {
+	s := System{image: filepath.Join(dir, imageFile)}
+	if kernel, err := kernelIn(dir); err == nil {
+		s.kernel = kernel
+		s.Version = strings.TrimPrefix(filepath.Base(kernel), kernelPrefix)
+	}
+	return s
+}
+
+// kernelIn returns the path of the only kernel in a folder.
+func kernelIn(dir string) (string, error) {
+	names, err := fs.Glob(os.DirFS(dir), kernelPrefix+"*")
+	if err != nil {
+		return "", err
+	}
+	if len(names) != 1 {
+		return "", fmt.Errorf("find the kernel: %s has %d", dir, len(names))
+	}
+	return filepath.Join(dir, names[0]), nil
 }
 
 // complete says whether both files exist: the image is renamed into place last.
@@ -179,97 +197,35 @@ func (s System) complete() bool {
 	return true
 }
 
-// newestCached is the newest root made by this recipe.
-func newestCached(cache string) (System, bool) {
-	images, err := filepath.Glob(filepath.Join(cache, recipe()+"_*", imageFile))
-	if err != nil || len(images) == 0 {
-		return System{}, false
-	}
-	age := func(path string) time.Time {
-		info, err := os.Stat(path)
-		if err != nil {
-			return time.Time{}
-		}
-		return info.ModTime()
-	}
-	newest := slices.MaxFunc(images, func(a, b string) int { return cmp.Or(age(a).Compare(age(b)), cmp.Compare(a, b)) })
-	_, kernelOf, _ := strings.Cut(filepath.Base(filepath.Dir(newest)), "_")
-	version, release, _ := strings.Cut(kernelOf, "_")
-	s := cached(cache, kernel{pkg: kernelPrefix + release, version: version})
-	return s, s.complete()
-}
-
-// A kernel is a package that contains a kernel.
-type kernel struct{ pkg, version string }
-
-// release is the kernel's release as in uname.
-func (k kernel) release() string { return strings.TrimPrefix(k.pkg, kernelPrefix) }
-
-const kernelPrefix = "linux-image-"
-
-var kernelDepends = regexp.MustCompile(`(?m)^Depends: .*\b(linux-image-[0-9][^ ,]*) \(= ([^)]+)\)`)
-
-// newestKernel asks the package lists which kernel the machine would install.
-func newestKernel(ctx context.Context) (kernel, error) {
-	out, err := rootfs.Output(ctx, "", nil, "apt-cache", "show", "--no-all-versions", kernelPackage)
-	if err != nil {
-		return kernel{}, fmt.Errorf("find a kernel: %w; run apt-get update, on Debian %s", err, rootfs.Suite)
-	}
-	m := kernelDepends.FindStringSubmatch(out)
-	if m == nil {
-		return kernel{}, fmt.Errorf("find a kernel: the package lists don't say which kernel %s depends on", kernelPackage)
-	}
-	return kernel{pkg: m[1], version: m[2]}, nil
-}
-
-// make builds the root in the run's folder and puts it into the cache.
-func (s System) make(ctx context.Context, run *cleanup.Run, k kernel) (err error) {
+// makeRoot builds the root in the run's folder, and puts its kernel and its image into dir in place
+// of what an interrupted attempt has left there.
+func makeRoot(ctx context.Context, run *cleanup.Run, wanted rootfs.Recipe, dir string) (err error) {
 	work := filepath.Join(run.Dir(), "guest-root")
 	if err := os.Mkdir(work, 0o755); err != nil {
 		return err
 	}
-	scope := sweep.Scope{Dir: work}
-	defer func() { err = errors.Join(err, sweep.Files(scope)) }()
-	tree, unpacked := filepath.Join(work, "tree"), filepath.Join(work, "kernel")
+	defer func() { err = errors.Join(err, sweep.Files(sweep.Scope{Dir: work})) }()
+	tree := filepath.Join(work, "tree")
 	env := append(run.Env(), "TMPDIR="+work)
-	if err := rootfs.Make(ctx, tree, env, guestPackages(), rootFiles()); err != nil {
+	if err := wanted.Make(ctx, tree, env); err != nil {
 		return err
 	}
-	if _, err := rootfs.Output(ctx, work, env, "apt-get", "download", "-q", k.pkg+"="+k.version); err != nil {
-		return err
-	}
-	debs, err := filepath.Glob(filepath.Join(work, k.pkg+"_*.deb"))
-	if err != nil || len(debs) != 1 {
-		return fmt.Errorf("download %s: apt-get succeeded, but left %d packages: %w", k.pkg, len(debs), err)
-	}
-	if _, err := rootfs.Output(ctx, work, env, "dpkg-deb", "-x", debs[0], unpacked); err != nil {
-		return err
-	}
-	if err := os.Rename(filepath.Join(unpacked, "lib", "modules"), filepath.Join(tree, "usr", "lib", "modules")); err != nil {
-		return fmt.Errorf("put the modules into the root: %w", err)
-	}
-	if _, err := rootfs.Output(ctx, work, env, "chroot", tree, "depmod", s.Version); err != nil {
-		return err
-	}
-	return s.keep(ctx, env, tree, filepath.Join(unpacked, "boot", "vmlinuz-"+s.Version))
-}
-
-// keep puts kernel and root into the cache, the root's image last and by a rename: a cached image
-// is always complete.
-func (s System) keep(ctx context.Context, env []string, tree, vmlinuz string) error {
-	content, err := os.ReadFile(vmlinuz)
+	kernel, err := kernelIn(filepath.Join(tree, "boot"))
 	if err != nil {
-		return fmt.Errorf("find the kernel in its package: %w", err)
-	}
-	if err := os.WriteFile(s.kernel, content, 0o644); err != nil {
 		return err
 	}
-	part := s.image + ".part" // one name, and the lock is held: a file left by an earlier run is overwritten
-	if err := os.Remove(part); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := sweep.Files(sweep.Scope{Dir: dir}); err != nil {
 		return err
 	}
-	if _, err := rootfs.Output(ctx, filepath.Dir(s.image), env, "mke2fs", imageArgs(tree, part)...); err != nil {
+	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	return os.Rename(part, s.image)
+	if _, err := rootfs.Output(ctx, work, env, "mv", kernel, dir); err != nil {
+		return err
+	}
+	image := filepath.Join(dir, imageFile)
+	if _, err := rootfs.Output(ctx, dir, env, "mke2fs", imageArgs(tree, image+".part")...); err != nil {
+		return err
+	}
+	return os.Rename(image+".part", image)
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/rootfs"
 )
 
 const (
@@ -66,6 +67,11 @@ type Options struct {
 	// KeepDisks is a folder in which the disks stay for the next guest; empty means that each guest
 	// has new ones.
 	KeepDisks string
+	// KeepRoot keeps what the guest writes to its root in KeepDisks too, so that the next guest is this
+	// one after a reboot.
+	KeepRoot bool
+	// Shares are folders of the host that the guest reads and writes at the same paths.
+	Shares []string
 	// Cut decides when the guest's power is cut: when it returns, qemu is killed, and Run returns
 	// ErrCut. said returns what the command has said so far. nil means never.
 	Cut func(ctx context.Context, said func() string)
@@ -176,6 +182,9 @@ func (o Options) check() error {
 	if !o.System.complete() {
 		return fmt.Errorf("there is no root %q; get one from guest.Root", o.System.image)
 	}
+	if o.KeepRoot && o.KeepDisks == "" {
+		return errors.New("KeepRoot needs a folder in KeepDisks")
+	}
 	for name, f := range o.Files {
 		if !filepath.IsLocal(name) || filepath.Clean(name) != name || name == "run" || name == "out" {
 			return fmt.Errorf("file %q: the name must be a clean path below /guest, and not run or out", name)
@@ -216,6 +225,11 @@ func (m machine) prepare(ctx context.Context) error {
 	if err := errors.Join(out.Truncate(outBytes), out.Close()); err != nil {
 		return err
 	}
+	if _, err := os.Stat(m.root()); err != nil {
+		if _, err := rootfs.Output(ctx, "", nil, "cp", "--sparse=always", m.System.image, m.root()); err != nil {
+			return err
+		}
+	}
 	for _, d := range m.Disks {
 		if _, err := os.Stat(m.disk(d.Name)); err == nil {
 			continue // of the guest before
@@ -225,6 +239,14 @@ func (m machine) prepare(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// root is the image that the guest boots.
+func (m machine) root() string {
+	if m.KeepRoot {
+		return filepath.Join(m.KeepDisks, imageFile)
+	}
+	return m.System.image
 }
 
 func (m machine) disk(name string) string {
@@ -239,7 +261,7 @@ func (m machine) pack(path string) (err error) {
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 	w := tar.NewWriter(file)
-	files := map[string]File{"run": {Content: []byte("#!/bin/sh\n" + m.Command + "\n"), Mode: 0o755}}
+	files := map[string]File{"run": {Content: []byte("#!/bin/sh\n" + m.mountShares() + m.Command + "\n"), Mode: 0o755}}
 	for name, f := range m.Files {
 		files[name] = f
 	}
@@ -290,15 +312,19 @@ func add(w *tar.Writer, name string, f File) (err error) {
 	return err
 }
 
-// args are the arguments for qemu. The root's image is never written to.
+// args are the arguments for qemu. The root's image in the cache is never written to.
 func (m machine) args() []string {
+	snapshot := "on"
+	if m.KeepRoot {
+		snapshot = "off"
+	}
 	// A kernel panic reboots at once, which ends qemu and counts as an end without a result.
 	args := []string{
-		"-accel", "tcg,thread=multi", "-smp", strconv.Itoa(cmp.Or(m.Processors, defaultProcessors)), "-m", strconv.Itoa(cmp.Or(m.MemoryMiB, defaultMemoryMiB)),
+		"-accel", "tcg,thread=multi", "-smp", strconv.Itoa(cmp.Or(m.Processors, defaultProcessors)), "-m", m.memory(),
 		"-display", "none", "-monitor", "none", "-nodefaults", "-no-reboot",
 		"-kernel", m.System.kernel,
 		"-append", "console=ttyS0 root=/dev/nvme0n1 rw quiet systemd.show_status=0 panic=-1",
-		"-drive", "file=" + escape(m.System.image) + ",format=raw,if=none,id=root,snapshot=on,cache=unsafe",
+		"-drive", "file=" + escape(m.root()) + ",format=raw,if=none,id=root,cache=unsafe,snapshot=" + snapshot,
 		"-device", "nvme,serial=root,drive=root",
 		"-serial", "file:" + m.at("console.log"), "-serial", "file:" + m.at("said.log"),
 	}
@@ -315,8 +341,11 @@ func (m machine) args() []string {
 	for _, d := range m.Disks {
 		add(m.disk(d.Name), d.Name, ",cache="+cache)
 	}
-	return args
+	return append(args, m.shareArgs()...)
 }
+
+// memory is the size of the guest's memory in qemu's notation.
+func (m machine) memory() string { return strconv.Itoa(cmp.Or(m.MemoryMiB, defaultMemoryMiB)) + "M" }
 
 // escape doubles commas, which separate qemu's options.
 func escape(path string) string { return strings.ReplaceAll(path, ",", ",,") }
@@ -337,12 +366,17 @@ func (m machine) boot(ctx context.Context, env []string) error {
 			cut(ErrCut)
 		})
 	}
+	stopShares, err := m.serveShares(ctx, env)
+	defer stopShares()
+	if err != nil {
+		return err
+	}
 	var said bytes.Buffer
 	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", m.args()...)
 	// TMPDIR is where qemu stores the guest's writes to its root.
 	cmd.Env = append(env, "TMPDIR="+m.dir)
 	cmd.Stdout, cmd.Stderr = &said, &said
-	err := cmd.Run()
+	err = cmd.Run()
 	switch {
 	case err == nil:
 		return nil

@@ -32,16 +32,19 @@ const (
 )
 
 // StartKubernetes is a shell script that starts what AddKubernetes passed in, and returns when the
-// API server answers and the kubelet runs. The node has an address, which the kubelet requires, on
-// an interface without a connection. It becomes Ready only with a CNI plugin; pods on the host's
-// network that name the node run anyway.
+// API server answers and the kubelet runs. The node becomes Ready only with a CNI plugin; pods on the
+// host's network that name the node run anyway.
 const StartKubernetes = `set -x
-ip link add node type dummy
-ip address add 10.99.0.1/24 dev node
-ip link set node up
-ip route add default dev node
 systemctl start etcd kube-apiserver kubelet
 set +x
+`
+
+// StartAtBoot is a shell script after which a guest with Kubernetes mounts its disks and starts its
+// services at each boot.
+const StartAtBoot = `for disk in ` + ImagesDisk + " " + ContainersDisk + `; do
+	echo "UUID=$(blkid -o value -s UUID /dev/disk/by-id/virtio-$disk) /mnt/$disk auto defaults 0 0" >>/etc/fstab
+done
+systemctl add-wants multi-user.target containerd.service etcd.service kube-apiserver.service kubelet.service
 `
 
 // AddKubernetes adds etcd, the API server and the kubelet as units to a node, with the kubelet

@@ -25,9 +25,12 @@ const initPath = "/usr/local/lib/nspawn/init"
 //go:embed init.sh
 var initScript string
 
-// packages are installed in addition to the essential ones, such as dpkg and bash.
-func packages() []string {
-	return []string{"systemd-sysv", "dbus", "runc", "iproute2", "iptables", "containernetworking-plugins", "sudo", "mount", "procps", "apt"}
+// recipe is the root that all machines share.
+func recipe() rootfs.Recipe {
+	return rootfs.Recipe{
+		Release:  rootfs.Debian12,
+		Packages: []string{"systemd-sysv", "dbus", "runc", "iproute2", "iptables", "containernetworking-plugins", "sudo", "mount", "procps", "apt"},
+	}
 }
 
 // machineFiles are what every machine gets on top of the packages.
@@ -74,7 +77,7 @@ func Root(ctx context.Context, run *cleanup.Run, progress io.Writer) (_ System, 
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return System{}, fmt.Errorf("make the cache folder for machines: %w", err)
 	}
-	s := System{tree: filepath.Join(cache, rootfs.Key(packages(), nil))}
+	s := System{tree: filepath.Join(cache, recipe().Key())}
 	lock, err := flock.Take(ctx, s.tree+".lock", nil)
 	if err != nil {
 		return System{}, err
@@ -83,7 +86,7 @@ func Root(ctx context.Context, run *cleanup.Run, progress io.Writer) (_ System, 
 	if _, err := os.Stat(s.tree); err == nil {
 		return s, nil
 	}
-	fmt.Fprintf(progress, "nspawn: making a root with %s; half a minute, then it is cached\n", strings.Join(packages(), ", "))
+	fmt.Fprintf(progress, "nspawn: making a root with %s; half a minute, then it is cached\n", strings.Join(recipe().Packages, ", "))
 	start := time.Now()
 	if err := s.make(ctx, run); err != nil {
 		return System{}, fmt.Errorf("make the root for machines: %w", err)
@@ -101,7 +104,7 @@ func (s System) make(ctx context.Context, run *cleanup.Run) (err error) {
 	}
 	defer func() { err = errors.Join(err, sweep.Files(sweep.Scope{Dir: work})) }()
 	tree, part := filepath.Join(work, "tree"), s.tree+".part"
-	if err := rootfs.Make(ctx, tree, append(run.Env(), "TMPDIR="+work), packages(), nil); err != nil {
+	if err := recipe().Make(ctx, tree, append(run.Env(), "TMPDIR="+work)); err != nil {
 		return err
 	}
 	if err := sweep.Files(sweep.Scope{Dir: part}); err != nil {

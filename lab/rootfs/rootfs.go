@@ -1,5 +1,5 @@
-// Package rootfs makes the root filesystem of a small Debian as a folder, with mmdebstrap and from
-// the machine's own package sources, and puts files into such a folder.
+// Package rootfs makes the root filesystem of a small Debian as a folder, with mmdebstrap, and puts
+// files into such a folder. The machine may run another release or distribution.
 //
 // It is for lab/guest, lab/nspawn and their users. It needs root.
 package rootfs
@@ -22,13 +22,34 @@ import (
 	"strings"
 )
 
+// A Release of Debian, by its code name.
+type Release string
+
 const (
-	// Suite is the release of Debian that roots are made of; the machine's own package sources must
-	// serve it.
-	Suite = "bookworm"
+	// Debian12 has a systemd that boots on cgroup v1 as well as on v2, as a machine on the host's
+	// kernel has to.
+	Debian12 Release = "bookworm"
+	// Debian13 has only cgroup v2.
+	Debian13 Release = "trixie"
+)
+
+const (
 	// debHooks is where mmdebstrap's package keeps its hooks.
 	debHooks = "/usr/share/mmdebstrap/hooks/merged-usr"
+	// Keyring has the keys of Debian's archive. Only on Debian does apt trust them by itself.
+	Keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
 )
+
+// A Recipe says what a root consists of.
+type Recipe struct {
+	Release Release
+	// Packages are installed in addition to the essential ones.
+	Packages []string
+	// Script is run by sh in the root after that. It can use apt, if that is among Packages.
+	Script string
+	// Files are added last.
+	Files Files
+}
 
 // Files are files by their absolute path in a root.
 type Files map[string]File
@@ -40,36 +61,48 @@ type File struct {
 	Mode fs.FileMode
 }
 
-// Make installs the essential packages and the given ones in the new folder tree, and adds files.
-// env is the environment of mmdebstrap, which unpacks in its TMPDIR.
-func Make(ctx context.Context, tree string, env, packages []string, files Files) error {
-	if err := onlySuite(); err != nil {
+// Make makes the root in the new folder tree. env is the environment of mmdebstrap, which unpacks
+// in its TMPDIR.
+func (r Recipe) Make(ctx context.Context, tree string, env []string) error {
+	args := slices.Concat(r.strapArgs(), []string{string(r.Release), tree}, ownMirror(ctx))
+	env = append(slices.Clone(env), scriptEnv+"="+r.Script)
+	if _, err := Output(ctx, filepath.Dir(tree), env, "mmdebstrap", args...); err != nil {
 		return err
 	}
-	sources, err := packageSources()
-	if err != nil {
-		return err
-	}
-	if _, err := Output(ctx, filepath.Dir(tree), env, "mmdebstrap", append(strapArgs(tree, packages), sources...)...); err != nil {
-		return err
-	}
-	return files.Write(tree)
+	return r.Files.Write(tree)
 }
 
-// Key is a short hash of what Make makes of packages and files, and of more: a name for the cache.
-func Key(packages []string, files Files, more ...string) string {
+// Key is a short hash of the recipe and of more: a name for the cache.
+func (r Recipe) Key(more ...string) string {
 	h := sha256.New()
-	fmt.Fprintf(h, "%q %#v %q", strapArgs("", packages), files, more) // fmt sorts maps
+	fmt.Fprintf(h, "%q %#v %q", r.strapArgs(), r, more) // fmt sorts maps
 	return hex.EncodeToString(h.Sum(nil))[:16]
 }
 
-func strapArgs(tree string, packages []string) []string {
-	// usr-is-merged and the hooks replace usrmerge, which would need perl.
-	args := []string{"--quiet", "--mode=root", "--variant=essential", "--hook-dir=" + debHooks, "--include=usr-is-merged," + strings.Join(packages, ",")}
+// scriptEnv passes a recipe's script to mmdebstrap's hook.
+const scriptEnv = "CLEAVE_ROOTFS_SCRIPT"
+
+func (r Recipe) strapArgs() []string {
+	args := []string{"--quiet", "--mode=root", "--variant=essential", "--keyring=" + Keyring, "--include=" + strings.Join(r.Packages, ",")}
+	if r.Release == Debian12 {
+		// These replace usrmerge, which would need perl.
+		args = append(args, "--hook-dir="+debHooks, "--include=usr-is-merged")
+	}
 	for _, dir := range []string{"man", "doc", "locale", "info", "i18n", "zoneinfo"} {
 		args = append(args, "--dpkgopt=path-exclude=/usr/share/"+dir+"/*")
 	}
-	return append(args, Suite, tree)
+	return append(args, `--customize-hook=chroot "$1" sh -ec "$`+scriptEnv+`"`)
+}
+
+// ownMirror returns the mirror of Debian that this machine installs from. It returns none if the
+// machine has no package lists of Debian; mmdebstrap then takes Debian's default mirror.
+func ownMirror(ctx context.Context) []string {
+	listed, err := Output(ctx, "", nil, "apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian")
+	mirrors := strings.Fields(listed)
+	if err != nil || len(mirrors) == 0 {
+		return nil
+	}
+	return mirrors[:1]
 }
 
 // Write puts the files into the root in tree, in place of what is there, and makes their folders.
@@ -112,38 +145,6 @@ func (f File) write(root *os.Root, name string) (err error) {
 	}
 	_, err = io.Copy(to, from)
 	return errors.Join(err, to.Close())
-}
-
-// onlySuite rejects machines whose package sources are not those of the suite.
-func onlySuite() error {
-	release, err := os.ReadFile("/etc/os-release")
-	if err != nil {
-		return err
-	}
-	if !slices.Contains(strings.Fields(string(release)), "VERSION_CODENAME="+Suite) {
-		return fmt.Errorf("a root is made from the machine's own package sources, which must be those of Debian %s", Suite)
-	}
-	return nil
-}
-
-// packageSources are the machine's own package source files.
-func packageSources() ([]string, error) {
-	var files []string
-	for _, pattern := range []string{"/etc/apt/sources.list", "/etc/apt/sources.list.d/*.list", "/etc/apt/sources.list.d/*.sources"} {
-		found, err := filepath.Glob(pattern)
-		if err != nil {
-			return nil, err
-		}
-		for _, f := range found {
-			if info, err := os.Stat(f); err == nil && info.Size() > 0 {
-				files = append(files, f)
-			}
-		}
-	}
-	if len(files) == 0 {
-		return nil, errors.New("find the machine's package sources: there are none in /etc/apt")
-	}
-	return files, nil
 }
 
 // Output runs a program and returns its standard output. The error has the end of its error output.
