@@ -98,6 +98,17 @@ func suites() []row {
 		takes: "10 min",
 		steps: []step{goTest{name: "release", env: "CLEAVE_RELEASE=1", packages: "./packaging/release", flags: "-timeout 60m -run ^Test(SameBytesTwice|GoInstall)$", noRace: true}},
 	}, {
+		name: "test-fresh-machine", about: "On a Debian 13 that has just booted: the demo, the lab's guide, tests with pods in a login and in a container; an install with a reboot",
+		takes: "45 min", root: true, distro: "guest", needs: "git history, 10 GiB", peers: kubernetes(),
+		vars: []variable{
+			{"BOOTS", "commands|login|container|odd|node", "the demo and the guide; tests in a login; in a container; containers that need repair or are refused; the install"},
+			{"PARTS", "", "a pattern for the steps of a boot, such as 'crio|status'"},
+		},
+		steps: []step{goTest{
+			name: "fresh-machine", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS}", packages: "./integration/guest", noRace: true,
+			flags: "-timeout 4h -run ^TestFreshMachine$/^(${BOOTS})$",
+		}},
+	}, {
 		name: "test-guest", about: "Nodes in a Linux of their own: systemd, cgroup v2, cleave and the kubelet as units",
 		takes: "6 min", root: true, distro: "guest", peers: kubernetes(),
 		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet)$"}},
