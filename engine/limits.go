@@ -103,8 +103,8 @@ func containerUses(withLayer bool, pod *Pod, st *PodStats) (out []LimitUse) {
 func (p *Pod) containerLimit(name string) *resource.Quantity {
 	var limit *resource.Quantity
 	note := func(c *Container) {
-		if q := c.Limits.EphemeralStorage; c.Name == name && q != nil && q.Value() != 0 {
-			limit = q
+		if c.Name == name {
+			limit = cmp.Or(c.Limit(), limit)
 		}
 	}
 	for i := range p.Containers {

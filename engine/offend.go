@@ -15,17 +15,23 @@ func offenders(p *Pod, st *PodStats, r Resource) (pod *Offender, containers []Of
 		if c == nil {
 			continue
 		}
-		usage, request := cs.usage(r), resource.Quantity{}
-		if get := amountsOf(r); get != nil {
-			if q := get(&c.Requests); q != nil {
-				request = *q
-			}
-		}
+		usage, request := cs.usage(r), c.requestInMessage(r)
 		if usage != nil && usage.Cmp(request) > 0 {
 			containers = append(containers, Offender{Name: c.Name, Usage: *usage, Request: request})
 		}
 	}
 	return pod, containers
+}
+
+// requestInMessage is the container's request in the message of an eviction. Of Extra the kubelet
+// adds the limit there, not the request (SYN-39).
+func (c *Container) requestInMessage(r Resource) resource.Quantity {
+	var total sum
+	if get := amountsOf(r); get != nil {
+		total.add(get(&c.Requests))
+		total.add(get(c.Extra.limits()))
+	}
+	return total.q
 }
 
 // container finds a container by name, regular ones before init containers.

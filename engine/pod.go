@@ -33,6 +33,9 @@ type Pod struct {
 	PodLevel       bool
 	PodLevelMemory *resource.Quantity
 	Volumes        []Volume
+	// Extra is added once to the sums of the containers' own requests and limits. It already covers
+	// each container's Extra. It is nil if the pod's status lists none.
+	Extra *Extra `json:",omitempty"`
 }
 
 // Container is what decisions need of a container's specification.
@@ -41,6 +44,47 @@ type Container struct {
 	// Sidecar is an init container that restarts always.
 	Sidecar          bool
 	Requests, Limits Amounts
+	// Extra counts only where the container is judged by itself; nil if the pod's status lists none.
+	Extra *Extra `json:",omitempty"`
+}
+
+// Extra is what a pod or a container has in addition to its specification, because of the devices
+// that DRA has allocated to it: an entry of status.extraNodeAllocatableResources (RANK-20, LSE-13).
+// Only a kubelet from 1.38 on that counts these amounts admits such a pod (LSE-14).
+type Extra struct {
+	Requests, Limits Amounts
+}
+
+// requests returns the extra requests, of which a nil Extra has none.
+func (e *Extra) requests() *Amounts {
+	if e == nil {
+		return &noAmounts
+	}
+	return &e.Requests
+}
+
+// limits returns the extra limits, of which a nil Extra has none.
+func (e *Extra) limits() *Amounts {
+	if e == nil {
+		return &noAmounts
+	}
+	return &e.Limits
+}
+
+// noAmounts is never changed. Ranking would allocate a new value for each pod.
+var noAmounts Amounts
+
+// Limit is the ephemeral storage that the container may use by itself, in bytes; nil if its
+// specification sets no limit above 0 (LSE-8). Extra raises a limit, but creates none (LSE-13).
+func (c *Container) Limit() *resource.Quantity {
+	own := c.Limits.EphemeralStorage
+	if own == nil || own.Value() == 0 {
+		return nil
+	}
+	var total sum
+	total.add(own)
+	total.add(c.Extra.limits().EphemeralStorage)
+	return &total.q
 }
 
 // Amounts of resources. Nil means unset, which is not 0 (LSE-8).
@@ -105,22 +149,27 @@ func (p *Pod) request(r Resource, keep bool) resource.Quantity {
 	if get == nil {
 		return resource.Quantity{}
 	}
-	var total resource.Quantity
+	setForPod := p.PodLevel && r == Memory && p.PodLevelMemory != nil
+	// Kubelets up to 1.37 ignore the containers' requests beside pod-level resources (RANK-19). A pod
+	// with Extra runs on a later one.
+	ignored := p.PodLevel && p.Extra == nil
+	kept := keep && r == EphemeralStorage
+	var total sum
 	switch {
-	case !p.PodLevel || keep && r == EphemeralStorage:
-		total = p.aggregate(func(c *Container) *resource.Quantity { return get(&c.Requests) }).q
-		// A request at pod level can only be one of memory: without PodLevel there is none.
-	case r == Memory && p.PodLevelMemory != nil:
-		total = p.PodLevelMemory.DeepCopy()
+	case setForPod:
+		total.add(p.PodLevelMemory)
+	case !ignored || kept:
+		total = p.aggregate(func(c *Container) *resource.Quantity { return get(&c.Requests) })
+		total.add(get(p.Extra.requests()))
 	}
-	if over := get(&p.Overhead); over != nil && !total.IsZero() { // RANK-18
-		total.Add(*over)
+	if !total.q.IsZero() { // RANK-18
+		total.add(get(&p.Overhead))
 	}
-	return total
+	return total.q
 }
 
 // Limit is the ephemeral storage that the pod's containers may use together, in bytes; nil if none
-// of them sets a limit (LSE-6).
+// of them sets a limit (LSE-6). Extra raises a limit, but creates none (LSE-13).
 func (p *Pod) Limit() *resource.Quantity {
 	if total := p.limit(); total.given {
 		return &total.q
@@ -130,8 +179,11 @@ func (p *Pod) Limit() *resource.Quantity {
 
 func (p *Pod) limit() sum {
 	total := p.aggregate(func(c *Container) *resource.Quantity { return c.Limits.EphemeralStorage })
-	if p.Overhead.EphemeralStorage != nil && !total.q.IsZero() {
-		total.q.Add(*p.Overhead.EphemeralStorage)
+	if total.given {
+		total.add(p.Extra.limits().EphemeralStorage)
+	}
+	if !total.q.IsZero() {
+		total.add(p.Overhead.EphemeralStorage)
 	}
 	return total
 }

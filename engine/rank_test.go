@@ -166,7 +166,7 @@ func TestRANK17_RANK18_RANK19_RANK20_Requests(t *testing.T) {
 		{"RANK-18: overhead on top", Pod{Containers: []Container{c("10Gi", false)}, Overhead: Amounts{EphemeralStorage: q("1Gi")}}, "11Gi"},
 		{"RANK-18: but not on nothing", Pod{Containers: []Container{c("0", false)}, Overhead: Amounts{EphemeralStorage: q("1Gi")}}, "0"},
 		{"RANK-19: pod-level resources wipe it", Pod{Containers: []Container{c("10Gi", false)}, PodLevel: true, PodLevelMemory: q("1Gi"), Overhead: Amounts{EphemeralStorage: q("1Gi")}}, "0"},
-		{"RANK-20: nothing but the specification", Pod{}, "0"},
+		{"RANK-20: nothing is requested", Pod{}, "0"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
