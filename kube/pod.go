@@ -51,6 +51,8 @@ type Pod struct {
 	Failures []enospc.Failure
 	// Overhead is the runtime class's overhead, in addition to the containers' resources.
 	Overhead engine.Amounts
+	// Extra is what the pod's devices add to its requests and limits (LSE-13); nil if its status lists none.
+	Extra *engine.Extra
 	// PodLevel says that cpu, memory or huge pages are requested or limited for the pod as a whole
 	// (RANK-19); PodLevelMemory is such a request of memory.
 	PodLevel       bool

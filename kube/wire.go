@@ -153,6 +153,13 @@ type wireStatus struct {
 	Conditions     []wireCondition       `json:"conditions"`
 	Containers     []wireContainerStatus `json:"containerStatuses"`
 	InitContainers []wireContainerStatus `json:"initContainerStatuses"`
+	Extra          []wireExtra           `json:"extraNodeAllocatableResources"`
+}
+
+// wireExtra is what devices add to a container, or with an empty name to the pod.
+type wireExtra struct {
+	Container string `json:"containerName"`
+	wireResources
 }
 
 type wireCondition struct {
@@ -358,11 +365,12 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	if out.Priority == nil && (p.Spec.PriorityClass == "system-node-critical" || p.Spec.PriorityClass == "system-cluster-critical") {
 		out.Priority = new(engine.SystemCritical)
 	}
-	out.Containers = r.containers(p.Spec.Containers, p.Status.Containers)
-	out.InitContainers = r.containers(p.Spec.InitContainers, p.Status.InitContainers)
+	out.Containers = r.containers(p.Spec.Containers, p.Status.Containers, p.Status.Extra)
+	out.InitContainers = r.containers(p.Spec.InitContainers, p.Status.InitContainers, p.Status.Extra)
 	out.FailingPulls, out.RefusedPulls = p.Status.failingPulls(noRegistry), p.Status.failingPulls(noImage)
 	out.Failures, out.HostPaths = p.failures(), p.Spec.hostPaths()
 	out.Overhead = r.amounts("overhead", p.Spec.Overhead)
+	out.Extra = r.extra("the pod", p.Status.Extra, "")
 	r.podLevel(out, p.Spec.Resources)
 	for i := range p.Spec.Volumes {
 		out.Volumes = append(out.Volumes, r.volume(&p.Spec.Volumes[i]))
@@ -446,7 +454,21 @@ func (r *reader) amount(what string, from map[string]amount, name string) *resou
 	return a.q
 }
 
-func (r *reader) containers(specs []wireContainer, statuses []wireContainerStatus) []engine.Container {
+// extra reads the entry of a container, or for an empty name that of the pod; nil if there is none.
+// owner names either in faults.
+func (r *reader) extra(owner string, entries []wireExtra, container string) *engine.Extra {
+	for _, e := range entries {
+		if e.Container == container {
+			return &engine.Extra{
+				Requests: r.amounts(owner+"'s extra request", e.Requests),
+				Limits:   r.amounts(owner+"'s extra limit", e.Limits),
+			}
+		}
+	}
+	return nil
+}
+
+func (r *reader) containers(specs []wireContainer, statuses []wireContainerStatus, extra []wireExtra) []engine.Container {
 	if len(specs) == 0 {
 		return nil
 	}
@@ -457,6 +479,7 @@ func (r *reader) containers(specs []wireContainer, statuses []wireContainerStatu
 			Name: s.Name, Sidecar: s.RestartPolicy == "Always",
 			Requests: r.amounts("container "+s.Name+"'s request", s.Resources.Requests),
 			Limits:   r.amounts("container "+s.Name+"'s limit", s.Resources.Limits),
+			Extra:    r.extra("container "+s.Name, extra, s.Name),
 		}
 		for j := range statuses {
 			// The kubelet decides by the resources that it has allocated, which lag behind a resize

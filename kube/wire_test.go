@@ -329,3 +329,33 @@ func TestClaims(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestWhatDevicesAdd(t *testing.T) {
+	t.Parallel()
+	const pod = `{"metadata": {"name": "web", "namespace": "shop", "uid": "u"},
+		"spec": {"initContainers": [{"name": "init"}], "containers": [{"name": "app"}, {"name": "plain"}]},
+		"status": {"extraNodeAllocatableResources": [
+			{"containerName": "app", "limits": {"ephemeral-storage": "2Gi"}},
+			{"containerName": "init", "limits": {"cpu": "1"}},
+			{"containerName": "", "requests": {"ephemeral-storage": "1Gi", "memory": "1Mi"}, "limits": {"ephemeral-storage": %q}}]}}`
+	p, err := decode(t, SourceAPIServer, fmt.Sprintf(pod, "3Gi"))
+	if err != nil || len(p.Faults) > 0 {
+		t.Fatal(p, err)
+	}
+	want := []*engine.Extra{
+		{Requests: engine.Amounts{EphemeralStorage: quantity("1Gi"), Memory: quantity("1Mi")}, Limits: engine.Amounts{EphemeralStorage: quantity("3Gi")}},
+		{},
+		{Limits: engine.Amounts{EphemeralStorage: quantity("2Gi")}},
+		nil,
+	}
+	got := []*engine.Extra{p.Extra, p.InitContainers[0].Extra, p.Containers[0].Extra, p.Containers[1].Extra}
+	if diff := cmp.Diff(want, got, sameQuantity); diff != "" {
+		t.Errorf("the pod and its containers (-want +got):\n%s", diff)
+	}
+
+	// A pod with a fault is neither ranked nor limited.
+	p, err = decode(t, SourceAPIServer, fmt.Sprintf(pod, "much"))
+	if err != nil || len(p.Faults) != 1 || !strings.Contains(p.Faults[0], "the pod's extra limit of ephemeral-storage") {
+		t.Errorf("an amount that can't be read: %+v, %v", p, err)
+	}
+}

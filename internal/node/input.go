@@ -101,7 +101,7 @@ func Pod(p *kube.Pod, static bool) engine.Pod {
 	return engine.Pod{
 		UID: p.UID, Namespace: p.Namespace, Name: p.Name, Owner: p.Owner, Priority: p.Priority, Static: p.Static || static, Mirror: p.Mirror,
 		GraceSeconds: p.GraceSeconds, Overhead: p.Overhead, PodLevel: p.PodLevel, PodLevelMemory: p.PodLevelMemory,
-		Containers: p.Containers, InitContainers: p.InitContainers, Volumes: p.Volumes, Pinned: p.Pinned,
+		Containers: p.Containers, InitContainers: p.InitContainers, Volumes: p.Volumes, Pinned: p.Pinned, Extra: p.Extra,
 	}
 }
 

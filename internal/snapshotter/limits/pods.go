@@ -37,16 +37,16 @@ func (p OfPods) WritableLayer(c Container) (bytes uint64, known bool) {
 	}
 }
 
-// ownLimit is a container's limit of ephemeral storage in bytes, 0 for none, which is also what the
-// kubelet takes a container's limit of 0 for (LSE-8). ok is false if the pod has no such container,
-// as with ephemeral containers, which have no resources.
+// ownLimit is a container's limit of ephemeral storage in bytes, with what its devices add (LSE-13);
+// 0 for none (LSE-8). ok is false if the pod has no such container, as with ephemeral containers,
+// which have no resources.
 func ownLimit(pod *kube.Pod, name string) (bytes uint64, ok bool) {
 	for _, list := range [][]engine.Container{pod.Containers, pod.InitContainers} {
 		for _, c := range list {
 			if c.Name != name {
 				continue
 			}
-			if q := c.Limits.EphemeralStorage; q != nil {
+			if q := c.Limit(); q != nil {
 				return uint64(max(q.Value(), 0)), true
 			}
 			return 0, true

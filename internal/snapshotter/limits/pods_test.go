@@ -30,6 +30,8 @@ func TestLimitsOfPods(t *testing.T) {
 			{Name: "negative", Limits: storage("-5Gi")},
 			{Name: "endless", Limits: storage("1e30")},
 			{Name: "requests", Requests: storage("3Gi")},
+			{Name: "device", Limits: storage("2Gi"), Extra: &engine.Extra{Limits: storage("1Gi")}},
+			{Name: "only-device", Extra: &engine.Extra{Limits: storage("1Gi")}},
 		},
 		InitContainers: []engine.Container{{Name: "init", Limits: storage("5Mi")}},
 	}
@@ -56,6 +58,8 @@ func TestLimitsOfPods(t *testing.T) {
 		{"a negative one is none", of("negative"), 7 * mib, 7 * mib, true},
 		{"more than there can be", of("endless"), 7 * mib, 7 * mib, true},
 		{"a request is no limit", of("requests"), 0, 0, true},
+		{"its own, and what its device adds", of("device"), 0, 3072 * mib, true},
+		{"a device creates no limit", of("only-device"), 0, 0, true},
 		{"one that the specification has not", of("debugger"), 7 * mib, 0, false},
 		{"of a pod that is not known", Container{Name: "limited", PodUID: "other", PodNamespace: "shop", PodName: "web"}, 7 * mib, 0, false},
 		{"of a pod that is called otherwise", Container{Name: "limited", PodUID: "u", PodNamespace: "shop", PodName: "db"}, 7 * mib, 0, false},
