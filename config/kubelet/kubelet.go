@@ -238,6 +238,8 @@ const (
 	GateStatsFromCRI = "PodAndContainerStatsFromCRI"
 	// GateSeparateDiskGC lets the kubelet reclaim on a split filesystem.
 	GateSeparateDiskGC = "KubeletSeparateDiskGC"
+	// GateDeviceResources adds what DRA has allocated to pods' requests and limits (LSE-14).
+	GateDeviceResources = "DRANodeAllocatableResources"
 	// gateHugepages subtracts huge pages from memory.available.
 	gateHugepages = "HugepageAwareEviction"
 	// gateResizeMemory leaves the limit of an emptyDir in memory to the kernel.
@@ -260,6 +262,9 @@ var stages = map[string][]stage{
 	gateHugepages:      {{37, "AllBeta", true}},
 	gateResizeMemory:   {{38, "AllBeta", true}, {37, "AllAlpha", false}},
 	gatePodsAPI:        {{37, "AllBeta", true}, {36, "AllAlpha", false}},
+	// Its alpha has no effect on evictions. Its default waits for a minimum compatibility version of
+	// 1.38, which for a kubelet is the version before its own.
+	GateDeviceResources: {{39, "AllBeta", true}, {38, "AllBeta", false}},
 }
 
 // Gate says whether a feature gate is on. That is known if the gate was set, or if it is one of

@@ -19,6 +19,8 @@ var effects = map[string]string{
 	gateResizeMemory: "no pod is evicted for an emptyDir in memory that exceeds its sizeLimit: the kernel keeps the limit",
 	// pkg/kubelet/kubelet.go, ListenAndServePods
 	gatePodsAPI: "the kubelet lists its pods on a socket, so that cleave knows them without a token while the API server is away",
+	// pkg/kubelet/eviction/eviction_manager.go, podEphemeralStorageLimitEviction
+	GateDeviceResources: "the ephemeral-storage of devices that DRA allocates is added to pods' requests and limits",
 }
 
 // ungated describes what a minor version brings that no gate of stages decides.

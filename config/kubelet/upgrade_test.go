@@ -22,6 +22,7 @@ func TestUpgrade(t *testing.T) {
 		{"both, switched off", "cri", 36, []string{"--feature-gates=HugepageAwareEviction=false,PodsAPI=false"}, doctor.Pass, "no known changes in v1.37"},
 		{"limits of emptyDirs in memory", "cri", 37, nil, doctor.Pass, "with v1.38 no pod is evicted for an emptyDir in memory"},
 		{"they are the kernel's already", "cri", 37, []string{"--feature-gates=InPlacePodVerticalScalingMemoryBackedVolumes=true"}, doctor.Pass, "with v1.38 containers' requests of ephemeral-storage count"},
+		{"devices, with all beta gates", "cri", 37, []string{"--feature-gates=AllBeta=true"}, doctor.Pass, "that DRA allocates is added to pods' requests and limits"},
 		{"ephemeral storage of a whole pod", "cri", 37, nil, doctor.Pass, "pod-level ephemeral-storage"},
 		{"the size of a snapshot", "cri", 37, nil, doctor.Pass, "containerd.io/snapshot/max-size"},
 		{"a version to come", "cri", provedTo, nil, doctor.Pass, "unknown to this version of cleave"},

@@ -62,7 +62,8 @@ func (c Client) Summary(ctx context.Context, s kubelet.Settings) (stats.Summary,
 }
 
 // Pods returns the list of pods of the kubelet with these settings, as its /pods does, under
-// the same conditions as Summary. Kubelets since 1.37 give it without credentials, on a socket.
+// the same conditions as Summary. Kubelets since 1.37 give it without credentials, on a socket,
+// unless pods have devices that may add to their requests and limits.
 func (c Client) Pods(ctx context.Context, s kubelet.Settings) ([]byte, error) {
 	if pods, err := podsOnSocket(ctx, s); err == nil {
 		return pods, nil

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -23,7 +25,7 @@ import (
 const podsSocket = "pods-api/pods-api.sock"
 
 // podsOnSocket asks for the pods on the kubelet's socket. Any other process that listens there
-// is not asked.
+// is not asked. It fails if the answer may lack a part of some pod's requests and limits.
 func podsOnSocket(ctx context.Context, s kubelet.Settings) (_ []byte, err error) {
 	if s.RootDir.Value == "" {
 		return nil, ErrNoServer
@@ -46,7 +48,37 @@ func podsOnSocket(ctx context.Context, s kubelet.Settings) (_ []byte, err error)
 			return nil, fmt.Errorf("understand a pod on %s: %w", path, err)
 		}
 	}
+	if mayCountDevices(s) && slices.ContainsFunc(list.Items, mayHaveDevices) {
+		return nil, fmt.Errorf("%s does not say what devices add to pods' requests and limits", path)
+	}
 	return json.Marshal(list)
+}
+
+// mayCountDevices reports whether the kubelet may add status.extraNodeAllocatableResources to pods'
+// requests and limits. On the socket, pods lack that field (LSE-15).
+func mayCountDevices(s kubelet.Settings) bool {
+	const since = 38
+	if s.Version.Known() && s.Version.Major == 1 && s.Version.Minor < since {
+		return false
+	}
+	on, known := s.Gate(kubelet.GateDeviceResources)
+	return on || !known
+}
+
+// mayHaveDevices reports whether DRA may have allocated a device to the pod: for a claim, or for an
+// extended resource, whose name has a domain.
+func mayHaveDevices(pod corev1.Pod) bool {
+	if len(pod.Spec.ResourceClaims) > 0 {
+		return true
+	}
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for name := range c.Resources.Requests {
+			if strings.Contains(string(name), "/") {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func dialKubelet(ctx context.Context, path string, pid int) (net.Conn, error) {
