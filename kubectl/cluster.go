@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 	"github.com/cleave-cri/cleave/kube/lease"
 )
 
@@ -121,8 +122,8 @@ func (c *Cluster) node(ctx context.Context, name string) (*corev1.Node, error) {
 }
 
 // podsOn lists a node's pods that have not ended, of one namespace or without one of all.
-func (c *Cluster) podsOn(ctx context.Context, namespace, node string) ([]corev1.Pod, error) {
-	var list corev1.PodList
+func (c *Cluster) podsOn(ctx context.Context, namespace, node string) ([]podusage.Object, error) {
+	var list struct{ Items []podusage.Object }
 	selector := fields.OneTermEqualSelector("spec.nodeName", node).String() + ",status.phase!=Succeeded,status.phase!=Failed"
 	err := get(ctx, c.api.Get().Prefix("api", "v1").NamespaceIfScoped(namespace, namespace != "").Resource("pods").Param("fieldSelector", selector), &list)
 	return list.Items, err

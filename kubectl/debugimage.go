@@ -54,7 +54,9 @@ func (c *Cluster) imagesAndProgram(ctx context.Context, spec debugSpec) (images 
 	var pods []corev1.Pod
 	for _, namespace := range slices.Compact([]string{metav1.NamespaceSystem, spec.namespace}) {
 		more, _ := c.podsOn(ctx, namespace, node.Name) //nolint:errcheck // then there is none
-		pods = append(pods, more...)
+		for i := range more {
+			pods = append(pods, more[i].Pod)
+		}
 	}
 	if images = presentImages(node, pods, spec.namespace); len(images) == 0 {
 		return nil, nil, fmt.Errorf("node %s lists no image: try again in a minute if it is new, or name cleave's with --image, or any other with --image and --program", node.Name)

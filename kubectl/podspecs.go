@@ -20,16 +20,16 @@ type podSpec struct {
 // podSpecs lists the scheduled pods by node.
 func (c *Cluster) podSpecs(ctx context.Context, namespace, selector string) (map[string][]podSpec, error) {
 	out := map[string][]podSpec{}
-	return out, forEach(ctx, c, listing{api: coreAPI, resource: "pods", namespace: namespace, labels: selector}, func(p *corev1.Pod) {
+	return out, forEach(ctx, c, listing{api: coreAPI, resource: "pods", namespace: namespace, labels: selector}, func(p *podusage.Object) {
 		if node := p.Spec.NodeName; node != "" {
 			out[node] = append(out[node], podSpecOf(p))
 		}
 	})
 }
 
-func podSpecOf(p *corev1.Pod) podSpec {
+func podSpecOf(p *podusage.Object) podSpec {
 	static := p.Annotations[corev1.MirrorPodAnnotationKey] // the UID that the node knows
-	out := podSpec{ended: p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed, Pod: podusage.SpecOf(&p.Spec)}
+	out := podSpec{ended: p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed, Pod: p.Storage()}
 	out.Namespace, out.Name, out.UID, out.Mirror = p.Namespace, p.Name, cmp.Or(static, string(p.UID)), static != ""
 	for _, v := range p.Spec.Volumes {
 		switch {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 	"github.com/cleave-cri/cleave/internal/assessment/sizing"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
@@ -91,7 +92,7 @@ func (s *survey) readObjects(ctx context.Context, c *Cluster, namespace string) 
 	if allowed(collect(ctx, c, listing{api: coreAPI, resource: "nodes"}, &s.Nodes), "nodes"+unchecked) && namespace != "" {
 		s.Elsewhere = map[string]int64{}
 		others := listing{api: coreAPI, resource: "pods", fields: "status.phase!=Succeeded,status.phase!=Failed,metadata.namespace!=" + namespace}
-		allowed(forEach(ctx, c, others, func(p *corev1.Pod) { s.Elsewhere[p.Spec.NodeName] += sizing.RequestOf(p) }), "the pods of other namespaces"+unchecked)
+		allowed(forEach(ctx, c, others, func(p *podusage.Object) { s.Elsewhere[p.Spec.NodeName] += sizing.RequestOf(p) }), "the pods of other namespaces"+unchecked)
 	}
 	return failed
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	resources "k8s.io/component-helpers/resource"
 
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
@@ -59,11 +60,11 @@ func nameForRoom(node string, counted []string) string {
 	return fmt.Sprintf("%s-%x", debugName, sum[:5])
 }
 
-func fits(node *corev1.Node, pod *corev1.Pod, others []corev1.Pod) error {
+func fits(node *corev1.Node, pod *corev1.Pod, others []podusage.Object) error {
 	if most := node.Status.Allocatable.Pods().Value(); int64(len(others)) >= most {
 		return fmt.Errorf("%w: node %s has no room for it: it has %d of %d pods", errNotStarted, node.Name, len(others), most)
 	}
-	wanted := requestsOf(pod)
+	wanted := requestsOf(&podusage.Object{Pod: *pod})
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		left, want := node.Status.Allocatable[name].DeepCopy(), wanted[name]
 		for i := range others {
@@ -85,8 +86,32 @@ func noRoom(node string, lacks corev1.ResourceName, why string) error {
 }
 
 // requestsOf is what the kubelet counts for a pod. Of one that is being resized it is the higher figure.
-func requestsOf(p *corev1.Pod) corev1.ResourceList {
-	return resources.PodRequests(p, resources.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true})
+func requestsOf(p *podusage.Object) corev1.ResourceList {
+	counted := resources.PodRequests(&p.Pod, resources.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true})
+	extra := p.ExtraFor("")
+	if extra == nil {
+		return counted
+	}
+	// The status may or may not include what devices add, so that is added to the spec alone.
+	specified := resources.PodRequests(&p.Pod, resources.PodResourcesOptions{})
+	for name, total := range extra.Requests.DeepCopy() {
+		if requestedAtPodLevel(&p.Pod, name) { // such a request includes the devices
+			continue
+		}
+		total.Add(specified[name])
+		if total.Cmp(counted[name]) > 0 {
+			counted[name] = total
+		}
+	}
+	return counted
+}
+
+func requestedAtPodLevel(p *corev1.Pod, name corev1.ResourceName) bool {
+	if p.Spec.Resources == nil {
+		return false
+	}
+	_, requested := p.Spec.Resources.Requests[name]
+	return requested
 }
 
 func amount(of corev1.ResourceName, q resource.Quantity) string {

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
@@ -165,14 +167,14 @@ func (p *planner) lowerBound(w *workload) (reasons []string) {
 	if u.Growing {
 		reasons = append(reasons, Growing)
 	}
-	if slices.ContainsFunc(w.running(), func(pod *corev1.Pod) bool { return p.Usage[pod.Spec.NodeName].Present }) {
+	if slices.ContainsFunc(w.running(), func(pod *podusage.Object) bool { return p.Usage[pod.Spec.NodeName].Present }) {
 		reasons = append(reasons, PresentUsage)
 	} else if len(w.nodes) > 0 && observed < p.MinObserved {
 		reasons = append(reasons, Brief)
 	} else if newest := w.newest(); newest != nil && u.FirstSeen.Sub(newest.CreationTimestamp.Time) > firstMeasured {
 		reasons = append(reasons, StartNotSeen) // many use most while they start, which a patch makes them do
 	}
-	if p.Incomplete || slices.ContainsFunc(w.running(), func(pod *corev1.Pod) bool { return p.Usage[pod.Spec.NodeName].Workloads == nil }) {
+	if p.Incomplete || slices.ContainsFunc(w.running(), func(pod *podusage.Object) bool { return p.Usage[pod.Spec.NodeName].Workloads == nil }) {
 		reasons = append(reasons, NodesMissing)
 	}
 	return reasons
@@ -191,7 +193,7 @@ func (p *planner) propose(a Advice, w *workload, pod *nextPod, t target) (_ Advi
 	}
 	var spec object
 	spec, a.Changes = pod.changesTo(sized)
-	a.Notes = sized.risks(t)
+	a.Notes = append(sized.risks(t), sized.extraNotes()...)
 	nodes := p.nodesFor(w)
 	if why := tooLarge(sized.request(), nodes); why != "" && len(p.Nodes) > 0 {
 		a.FitsNoNode, a.NoPatch = true, why
@@ -243,7 +245,7 @@ func (p *planner) unpatchable(w *workload, pod *nextPod) string {
 // risks are what can still evict a sized pod.
 func (p *nextPod) risks(t target) (notes []string) {
 	for _, c := range p.lasting() {
-		limit, name := c.Limits.EphemeralStorage, termtext.Name(c.Name)
+		limit, name := c.Limit(), termtext.Name(c.Name)
 		if peak := t.Containers[c.Name]; near(peak, limit) && !p.inTemplate(c.Name) {
 			notes = append(notes, fmt.Sprintf("container %s has used %s of its limit of %s, and is not in the template. Raise that where it is injected", name, termtext.Bytes(peak), limit))
 		} else if amount(limit) > 0 && amount(limit) < t.logBytes {
@@ -251,9 +253,25 @@ func (p *nextPod) risks(t target) (notes []string) {
 		}
 	}
 	if r := p.template.Resources; r != nil && len(r.Requests)+len(r.Limits) > 0 { // RANK-19
-		notes = append(notes, "it has pod-level resources, with which the kubelet ranks it as if it requested no ephemeral storage")
+		notes = append(notes, "it has pod-level resources, with which kubelets up to 1.37 rank it as if it requested no ephemeral storage")
 	}
 	return notes
+}
+
+// extraNotes say how much of the pod's request and limit is not in its template, but comes from its devices.
+func (p *nextPod) extraNotes() []string {
+	request, limit := extraBytes(p.Extra)
+	var parts []string
+	if request > 0 {
+		parts = append(parts, size(request)+" to its request")
+	}
+	if limit > 0 && p.Limit() != nil {
+		parts = append(parts, size(limit)+" to its limit")
+	}
+	if len(parts) == 0 {
+		return nil
+	}
+	return []string{"its devices (DRA) add " + strings.Join(parts, " and ") + ". The advice assumes that its next pods get the same"}
 }
 
 // rolloutRisks are what to know before a patch replaces the workload's pods.
@@ -271,7 +289,7 @@ func (w *workload) rolloutRisks(nodes []*corev1.Node) (notes []string) {
 }
 
 func (w *workload) runsOn(n *corev1.Node) bool {
-	return slices.ContainsFunc(w.pods, func(p *corev1.Pod) bool { return p.Spec.NodeName == n.Name && Occupies(p) })
+	return slices.ContainsFunc(w.pods, func(p *podusage.Object) bool { return p.Spec.NodeName == n.Name && Occupies(p) })
 }
 
 func (p *nextPod) resources() (r Resources) {

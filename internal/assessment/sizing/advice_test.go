@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 )
 
 const mib = 1 << 20
@@ -70,6 +71,24 @@ func TestAdvice(t *testing.T) {
 	usage := func(change func(*Usage)) func(*Cluster) {
 		return func(c *Cluster) { u := week(100); change(&u); c.Usage["a"].Workloads[web] = u }
 	}
+	// device adds an amount to the pod, and to some of its containers.
+	device := func(amount string, containers ...string) func(*Cluster) {
+		return func(c *Cluster) {
+			var entries []string
+			for _, name := range append([]string{""}, containers...) {
+				entries = append(entries, fmt.Sprintf("{containerName: '%s', requests: {ES: %s}, limits: {ES: %[2]s}}", name, amount))
+			}
+			var pod podusage.Object
+			decode(t, "status: {extraNodeAllocatableResources: ["+strings.Join(entries, ",")+"]}", &pod)
+			c.Pods[0].Extra = pod.Extra
+		}
+	}
+	pendingToo := func(c *Cluster) {
+		device("200Mi", "app")(c)
+		pending := podusage.Object{Pod: *c.Pods[0].DeepCopy()}
+		pending.Spec.NodeName = ""
+		c.Pods = append(c.Pods, pending)
+	}
 	kubelet := func(c *Cluster) {
 		c.Usage["a"] = NodeUsage{Present: true, Workloads: map[string]Usage{"Pod shop/web-7d4b-bbbbb": {PeakBytes: mib}}}
 	}
@@ -102,6 +121,22 @@ func TestAdvice(t *testing.T) {
 		},
 		{name: "a webhook's limit", pod: app("limits: {ES: 500Mi}"), changes: plain + " limit 500Mi", noPatch: "webhook"},
 		{name: "a limit below the logs", template: app("limits: {ES: 20Mi}"), change: usage(func(u *Usage) { *u = week(1) }), note: "may grow to 50.0Mi"},
+
+		{name: "a device covers the peak", change: device("200Mi", "app"), note: "add 200.0Mi to its request. "},
+		{name: "a pod without a node has no device yet", change: pendingToo, note: "add 200.0Mi to its request. "},
+		{name: "a device covers a part", change: device("64Mi", "app"), changes: "container app request 64Mi", note: "DRA"},
+		{name: "a device keeps it from its limit", template: app("limits: {ES: 110Mi}"), change: device("64Mi", "app"), note: "and 64.0Mi to its limit"},
+		{name: "near its limit with a device", template: app("limits: {ES: 46Mi}"), change: device("64Mi", "app"), changes: "container app request 144Mi limit 208Mi", note: "DRA"},
+		{name: "a device that is not the container's", template: app("limits: {ES: 110Mi}"), change: device("64Mi"), changes: "container app request 144Mi limit 272Mi", note: "DRA"},
+		{name: "a first limit does not rely on a device", addLimits: true, change: device("400Mi", "app"), changes: "container app request 0 limit 272Mi", note: "DRA"},
+		{
+			name: "a LimitRange does not see the device", template: app("limits: {ES: 46Mi}"), more: limitRange("type: Pod, max: {ES: 208Mi}"),
+			change: device("64Mi", "app"), changes: "container app request 144Mi limit 208Mi", note: "DRA",
+		},
+		{
+			name: "the scheduler sees the device", more: "elsewhere: {a: 891289600}", // 150Mi are left, and the old pod has 64Mi
+			change: device("64Mi", "app"), changes: "container app request 64Mi", noPatch: "no room for a request of 128.0Mi: a has 86.0Mi left", note: "DRA",
+		},
 
 		{name: "a first limit", addLimits: true, changes: plain + " limit 272Mi"},
 		{name: "with larger logs", addLimits: true, change: func(c *Cluster) { c.Usage["b"] = NodeUsage{LogBytes: LogBytes("100Mi", 4)} }, changes: plain + " limit 608Mi"},

@@ -3,8 +3,6 @@ package sizing
 import (
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/cleave-cri/cleave/internal/assessment/episode"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
@@ -34,7 +32,7 @@ func (w *workload) addEviction(message string, at time.Time) {
 }
 
 // lastChange is when an evicted pod ended.
-func lastChange(p *corev1.Pod) time.Time {
+func lastChange(p *podusage.Object) time.Time {
 	at := p.CreationTimestamp.Time
 	for _, c := range p.Status.Conditions {
 		if c.LastTransitionTime.After(at) {

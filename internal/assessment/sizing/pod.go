@@ -19,7 +19,8 @@ type nextPod struct {
 	altered string
 }
 
-// nextPodOf applies the API server's defaults to the template, and adds what admission has added to the newest pod.
+// nextPodOf applies the API server's defaults to the template, and adds what admission has added to the newest pod, and
+// what devices have added to the newest one on a node.
 func nextPodOf(w *workload, ranges []corev1.LimitRangeItem) *nextPod {
 	template := &w.spec().Template.Spec
 	p := &nextPod{Pod: podusage.SpecOf(template), template: template}
@@ -38,7 +39,28 @@ func nextPodOf(w *workload, ranges []corev1.LimitRangeItem) *nextPod {
 		p.InitContainers = append(p.injected(admitted.InitContainers), p.InitContainers...)
 		p.Containers = append(p.Containers, p.injected(admitted.Containers)...)
 	}
+	if scheduled := w.newestScheduled(); scheduled != nil {
+		scheduled.SetExtraOf(&p.Pod)
+	}
 	return p
+}
+
+// unscheduled returns the pod as admission sees it, before the scheduler allocates its devices.
+func (p *nextPod) unscheduled() *nextPod {
+	out := p.clone()
+	out.Extra = nil
+	for _, c := range out.containers() {
+		c.Extra = nil
+	}
+	return out
+}
+
+// extraBytes returns what devices add to a request and to a limit.
+func extraBytes(e *engine.Extra) (request, limit int64) {
+	if e == nil {
+		return 0, 0
+	}
+	return amount(e.Requests.EphemeralStorage), amount(e.Limits.EphemeralStorage)
 }
 
 // injected returns those of a pod's containers that the template lacks, and adopts the amounts that it lacks of the others.
@@ -110,8 +132,9 @@ func (p *nextPod) largest(u *Usage) *engine.Container {
 	return p.container(slices.MaxFunc(p.template.Containers, func(a, b corev1.Container) int { return cmp.Compare(used(a), used(b)) }).Name)
 }
 
-// beside adds up the requests and the limits of the other lasting containers.
+// beside adds up the requests and the limits of the other lasting containers and of the pod's devices.
 func (p *nextPod) beside(c *engine.Container) (requests, limits int64) {
+	requests, limits = extraBytes(p.Extra)
 	for _, other := range p.lasting() {
 		if other != c {
 			requests, limits = requests+amount(other.Requests.EphemeralStorage), limits+amount(other.Limits.EphemeralStorage)
@@ -123,7 +146,7 @@ func (p *nextPod) beside(c *engine.Container) (requests, limits int64) {
 func (p *nextPod) request() int64 { return bytesOf(p.Request(engine.EphemeralStorage)) }
 
 // RequestOf is the ephemeral storage that the scheduler reserves for a pod.
-func RequestOf(p *corev1.Pod) int64 { return (&nextPod{Pod: podusage.SpecOf(&p.Spec)}).request() }
+func RequestOf(p *podusage.Object) int64 { return (&nextPod{Pod: p.Storage()}).request() }
 
 // amount is 0 for a quantity that is not set.
 func amount(q *resource.Quantity) int64 {
@@ -163,9 +186,9 @@ func (t target) withLogs(bytes int64, containers int) int64 {
 	return Above(uint64(bytes+int64(containers)*t.logBytes), 100)
 }
 
-// firstLimit is the limit for a pod that has none.
+// firstLimit is the limit for a pod that has none. It does not rely on devices: the next ones may add less.
 func (p *nextPod) firstLimit(t target) int64 {
-	return max(p.request(), t.withLogs(Above(t.PeakBytes, LimitPercent), len(p.lasting())))
+	return max(p.unscheduled().request(), t.withLogs(Above(t.PeakBytes, LimitPercent), len(p.lasting())))
 }
 
 // raiseLimits raises the limits that a target comes near, and returns how much more than its peak the pod is meant to write then.
@@ -178,8 +201,9 @@ func (p *nextPod) raiseLimits(t target) (more int64) {
 		}
 	}
 	for _, c := range p.lasting() {
-		if peak := t.Containers[c.Name]; near(peak, c.Limits.EphemeralStorage) && p.inTemplate(c.Name) {
-			raise(&c.Limits, t.withLogs(Above(peak, t.limit), 1))
+		if peak := t.Containers[c.Name]; near(peak, c.Limit()) && p.inTemplate(c.Name) {
+			_, extra := extraBytes(c.Extra)
+			raise(&c.Limits, t.withLogs(Above(peak, t.limit), 1)-extra)
 			more += Above(peak, t.limit) - bounded(peak)
 		}
 	}

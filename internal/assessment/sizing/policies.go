@@ -43,8 +43,9 @@ func (p *nextPod) conform(ranges []corev1.LimitRangeItem, before *nextPod) {
 
 // refusedBy says why a LimitRange would refuse the pod; empty if none would.
 func (p *nextPod) refusedBy(ranges []corev1.LimitRangeItem) string {
+	created := p.unscheduled()
 	for _, r := range ranges {
-		if why := violation(r, p.request(), p.Limit()); why != "" && r.Type == corev1.LimitTypePod {
+		if why := violation(r, created.request(), created.Limit()); why != "" && r.Type == corev1.LimitTypePod {
 			return "a LimitRange allows a pod " + why
 		}
 		for _, c := range p.containers() {
@@ -78,7 +79,7 @@ func (c *Cluster) overQuota(w *workload, sized *nextPod, earlier quotaUse) (why 
 	total := func(bytes int64) int64 { return int64(min(float64(bytes)*float64(w.replicas()), float64(most))) }
 	own, last := quotaUse{total(sized.request()), total(amount(sized.Limit()))}, quotaUse{}
 	for _, p := range w.running() {
-		last = quotaUse{RequestOf(p), amount(new(podusage.SpecOf(&p.Spec)).Limit())}
+		last = quotaUse{RequestOf(p), amount(new(p.Storage()).Limit())}
 		own.requests, own.limits = own.requests-last.requests, own.limits-last.limits
 	}
 	added = quotaUse{earlier.requests + own.requests, earlier.limits + own.limits}

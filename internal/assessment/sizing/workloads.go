@@ -11,13 +11,14 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 	names "github.com/cleave-cri/cleave/internal/lib/workload"
 )
 
 // Cluster is what is known of one namespace, or of all.
 type Cluster struct {
 	Controllers []Controller
-	Pods        []corev1.Pod
+	Pods        []podusage.Object
 	// Evictions are the events with the reason Evicted.
 	Evictions   []corev1.Event
 	LimitRanges []corev1.LimitRange
@@ -63,7 +64,7 @@ type workload struct {
 	// controller is nil for a pod, and for a kind that is not read.
 	controller *Controller
 	// pods are sorted by age, the newest last.
-	pods []*corev1.Pod
+	pods []*podusage.Object
 	// usage is nil if nothing was measured. nodes are those that have measured.
 	usage *Usage
 	nodes map[string]bool
@@ -122,7 +123,7 @@ func (x *index) addController(c *Controller) {
 	x.addPrefix(w, c.Kind, m.Name)
 }
 
-func (x *index) addPod(p *corev1.Pod) {
+func (x *index) addPod(p *podusage.Object) {
 	kind, name := "Pod", p.Name
 	if o := metav1.GetControllerOf(p); o != nil && o.Kind != "Node" {
 		kind, name = o.Kind, o.Name
@@ -162,7 +163,7 @@ func (c *Cluster) workloads() []*workload {
 		}
 	}
 	for _, w := range x.all {
-		slices.SortStableFunc(w.pods, func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+		slices.SortStableFunc(w.pods, func(a, b *podusage.Object) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
 		for _, p := range w.pods {
 			if p.Status.Reason == "Evicted" {
 				w.addEviction(p.Status.Message, lastChange(p))
@@ -193,20 +194,30 @@ func (w *workload) add(u Usage) {
 }
 
 // Occupies says whether a pod's request counts on a node.
-func Occupies(p *corev1.Pod) bool {
+func Occupies(p *podusage.Object) bool {
 	return p.Spec.NodeName != "" && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed
 }
 
-func (w *workload) running() []*corev1.Pod {
-	return slices.DeleteFunc(slices.Clone(w.pods), func(p *corev1.Pod) bool { return !Occupies(p) })
+func (w *workload) running() []*podusage.Object {
+	return slices.DeleteFunc(slices.Clone(w.pods), func(p *podusage.Object) bool { return !Occupies(p) })
 }
 
 // newest is nil if the workload has no pod.
-func (w *workload) newest() *corev1.Pod {
+func (w *workload) newest() *podusage.Object {
 	if len(w.pods) == 0 {
 		return nil
 	}
 	return w.pods[len(w.pods)-1]
+}
+
+// newestScheduled is nil if the workload has no pod that was given a node.
+func (w *workload) newestScheduled() *podusage.Object {
+	for _, p := range slices.Backward(w.pods) {
+		if p.Spec.NodeName != "" {
+			return p
+		}
+	}
+	return nil
 }
 
 // spec is the one with the pod template.

@@ -35,6 +35,8 @@ type Use struct {
 	// RequestBytes and LimitBytes are the pod's request and limit of ephemeral storage; nil if it
 	// has none.
 	RequestBytes, LimitBytes *int64
+	// ExtraRequestBytes is the part of RequestBytes that the pod's devices add (RANK-20).
+	ExtraRequestBytes int64
 	// Bytes is the pod's local ephemeral storage as the kubelet counts it (ACC-1), LogBytes the logs in it.
 	Bytes, LogBytes uint64
 	// Containers are the writable layers and logs, by container, and EmptyDirs those on disk, by name.
@@ -49,6 +51,8 @@ type Workload struct {
 	LimitBytes   *int64 `json:"limitBytes,omitempty"`
 	// SpecUnknown says that they were not read.
 	SpecUnknown bool `json:"-"`
+	// ExtraRequestBytes is the part of RequestBytes that devices add. It is not stored.
+	ExtraRequestBytes int64 `json:"-"`
 	// PeakBytes is the most that one pod used, at PeakAt.
 	PeakBytes uint64    `json:"peakBytes"`
 	PeakAt    time.Time `json:"peakAt"`
@@ -131,6 +135,7 @@ func (s *Store) recordLocked(name string, now time.Time) *record {
 func (w *record) add(u Use, now time.Time) (risen bool) {
 	if _, seen := w.Recent[u.UID]; !seen || !u.SpecUnknown {
 		w.RequestBytes, w.LimitBytes, w.Unread = u.RequestBytes, u.LimitBytes, u.SpecUnknown
+		w.ExtraRequestBytes = u.ExtraRequestBytes
 	}
 	w.observe(u, now)
 	w.Pods++
@@ -146,6 +151,7 @@ func (w *record) add(u Use, now time.Time) (risen bool) {
 func (w *record) merge(o *record) {
 	if !o.LastSeen.Before(w.LastSeen) {
 		w.LastSeen, w.RequestBytes, w.LimitBytes, w.Unread, w.Runs = o.LastSeen, o.RequestBytes, o.LimitBytes, o.Unread, o.Runs
+		w.ExtraRequestBytes = o.ExtraRequestBytes
 	}
 	if o.FirstSeen.Before(w.FirstSeen) {
 		w.FirstSeen = o.FirstSeen

@@ -151,6 +151,10 @@ func TestSuggestions(t *testing.T) {
 		{"requests too little", Workload{PeakBytes: 100 * mib, RequestBytes: number(99 * mib)}, Suggestion{Verdict: Raise, RequestBytes: 128 * mib}},
 		{"requests enough", Workload{PeakBytes: 100 * mib, RequestBytes: number(100 * mib)}, Suggestion{Verdict: Keep, RequestBytes: 100 * mib}},
 		{"requests much", Workload{PeakBytes: 100 * mib, RequestBytes: number(257 * mib), LastSeen: start.Add(sizing.Typical), FirstSeen: start}, Suggestion{Verdict: Lower, RequestBytes: 128 * mib}},
+		{
+			"its device requests much", Workload{PeakBytes: 100 * mib, RequestBytes: number(257 * mib), ExtraRequestBytes: 200 * mib, LastSeen: start.Add(sizing.Typical), FirstSeen: start},
+			Suggestion{Verdict: Keep, RequestBytes: 257 * mib},
+		},
 		{"requests much, and was not seen for long", Workload{PeakBytes: 100 * mib, RequestBytes: number(257 * mib)}, Suggestion{Verdict: Keep, RequestBytes: 257 * mib}},
 		{"comes near its limit", Workload{PeakBytes: 100 * mib, RequestBytes: number(100 * mib), LimitBytes: number(110 * mib)}, Suggestion{Verdict: RaiseLimit, RequestBytes: 100 * mib, LimitBytes: number(208 * mib)}},
 		{"far from its limit", Workload{PeakBytes: 10 * mib, LimitBytes: number(110 * mib)}, Suggestion{Verdict: Set, RequestBytes: 16 * mib, LimitBytes: number(110 * mib)}},

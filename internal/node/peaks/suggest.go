@@ -14,7 +14,7 @@ const (
 	// RaiseLimit: pods have come near their limit, above which they are evicted, however much is
 	// free.
 	RaiseLimit Verdict = "raise limit"
-	// Lower: the request is more than twice the suggestion.
+	// Lower: the request, without what devices add, is more than twice the suggestion.
 	Lower Verdict = "lower"
 	// Keep: the request fits.
 	Keep Verdict = "keep"
@@ -56,7 +56,7 @@ func (w Workload) Suggest() Suggestion {
 		s.Verdict = Raise
 	case near:
 		s.Verdict, s.RequestBytes = RaiseLimit, *w.RequestBytes
-	case *w.RequestBytes > 2*s.RequestBytes && w.LastSeen.Sub(w.FirstSeen) >= sizing.Typical:
+	case *w.RequestBytes-w.ExtraRequestBytes > 2*s.RequestBytes && w.LastSeen.Sub(w.FirstSeen) >= sizing.Typical:
 		s.Verdict = Lower
 	default:
 		s.RequestBytes = *w.RequestBytes

@@ -127,6 +127,7 @@ func uses(held []node.PodUsage, sandboxes []node.Sandbox, view kube.View) (out [
 				request := spec.Request(engine.EphemeralStorage)
 				u.RequestBytes = new(request.Value())
 			}
+			u.ExtraRequestBytes = extraRequest(&spec)
 			if limit := spec.Limit(); limit != nil {
 				u.LimitBytes = new(limit.Value())
 			}
@@ -158,7 +159,18 @@ func measured(pod node.PodUsage) Use {
 	return u
 }
 
-// requests says whether any container requests ephemeral storage.
+// extraRequest is the ephemeral storage that the pod's devices add to its request.
+func extraRequest(p *engine.Pod) int64 {
+	if p.Extra == nil || p.Extra.Requests.EphemeralStorage == nil {
+		return 0
+	}
+	return p.Extra.Requests.EphemeralStorage.Value()
+}
+
+// requests says whether any container or device requests ephemeral storage.
 func requests(p *engine.Pod) bool {
+	if extraRequest(p) > 0 {
+		return true
+	}
 	return slices.ContainsFunc(slices.Concat(p.Containers, p.InitContainers), func(c engine.Container) bool { return c.Requests.EphemeralStorage != nil })
 }

@@ -51,3 +51,24 @@ func TestWhatPodsUseOfWhatTheyRequest(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestWhatADeviceAdds(t *testing.T) {
+	t.Parallel()
+	storage := func(bytes int64) engine.Amounts {
+		return engine.Amounts{EphemeralStorage: resource.NewQuantity(bytes, resource.BinarySI)}
+	}
+	layer := node.Ledger{{Part: &index.PartView{Figure: &index.Figure{Bytes: 5}}}}
+	entries := node.PodEntries{Containers: []node.ContainerEntries{{Name: "main", Running: true, Layer: layer}}}
+	held := []node.PodUsage{entries.Usage(node.Sandbox{UID: "1", Namespace: "shop", Name: "web"})}
+	view := kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now(), Pods: []*kube.Pod{{
+		UID: "1", Namespace: "shop", Name: "web", Containers: []engine.Container{{Name: "main", Limits: storage(100)}},
+		Extra: &engine.Extra{Requests: storage(10), Limits: storage(20)},
+	}}})
+	want := []Use{{
+		Workload: "Pod shop/web", UID: "1", RequestBytes: number(10), ExtraRequestBytes: 10, LimitBytes: number(120), Bytes: 5,
+		Containers: map[string]uint64{"main": 5}, EmptyDirs: map[string]uint64{},
+	}}
+	if diff := cmp.Diff(want, uses(held, nil, view)); diff != "" {
+		t.Error(diff)
+	}
+}
