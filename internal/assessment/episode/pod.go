@@ -26,6 +26,14 @@ type Pod struct {
 	Deleted    bool        `json:"deleted,omitempty"`
 	Containers []Container `json:"containers,omitempty"`
 	Volumes    []Volume    `json:"volumes,omitempty"`
+	// Extra is added once to the sums of the containers' own requests and limits.
+	Extra Extra `json:"extra,omitzero"`
+}
+
+// Extra is the ephemeral storage that devices add to a request, and to a limit if there is one (LSE-13).
+type Extra struct {
+	RequestBytes int64 `json:"requestBytes,omitempty"`
+	LimitBytes   int64 `json:"limitBytes,omitempty"`
 }
 
 // Container has a container's ephemeral storage; 0 is not set.
@@ -38,6 +46,8 @@ type Container struct {
 	LimitBytes   int64 `json:"limitBytes,omitempty"`
 	// Defaulted says that a LimitRange has set the limit.
 	Defaulted bool `json:"defaulted,omitempty"`
+	// Extra counts only where the container is judged by itself.
+	Extra Extra `json:"extra,omitzero"`
 }
 
 // VolumeKind is a kind of volume that a pod can fill.
@@ -68,15 +78,15 @@ func (p Pod) lasting() []Container {
 	return slices.DeleteFunc(slices.Clone(p.Containers), func(c Container) bool { return c.Init && !c.Sidecar })
 }
 
-// RequestBytes is what the containers that run side by side request together.
+// RequestBytes is what the containers that run side by side request together, with what the pod's devices add.
 func (p Pod) RequestBytes() (sum int64) {
 	for _, c := range p.lasting() {
 		sum += c.RequestBytes
 	}
-	return sum
+	return sum + p.Extra.RequestBytes
 }
 
-// LimitBytes is the sum of their limits.
+// LimitBytes is the sum of those containers' own limits, without Extra.
 func (p Pod) LimitBytes() (sum int64) {
 	for _, c := range p.lasting() {
 		sum += c.LimitBytes
@@ -84,8 +94,18 @@ func (p Pod) LimitBytes() (sum int64) {
 	return sum
 }
 
+// MessageShowsExcess reports whether the kubelet's message names some container whenever the containers together use more than
+// the pod requests. It may not if devices add more to the containers' limits than to the pod's request (SYN-39).
+func (p Pod) MessageShowsExcess() bool {
+	var extra int64
+	for _, c := range p.lasting() {
+		extra += c.Extra.LimitBytes
+	}
+	return extra <= p.Extra.RequestBytes
+}
+
 // OnlyLimit narrows [SomeLimit] down if the pod, which may be nil, has only one. The limit of a single container is also the
-// pod's, which the kubelet checks first.
+// pod's, which the kubelet checks first, unless devices add less to the container's.
 func (p *Pod) OnlyLimit(r Reason) Reason {
 	if p == nil {
 		return r
@@ -96,8 +116,8 @@ func (p *Pod) OnlyLimit(r Reason) Reason {
 	case len(dirs)+len(containers) != 1:
 	case len(dirs) == 1:
 		r.Rule, r.Subject, r.LimitBytes = VolumeLimit, dirs[0].Name, dirs[0].LimitBytes
-	default:
-		r.Rule, r.LimitBytes = PodLimit, containers[0].LimitBytes
+	case containers[0].Extra.LimitBytes >= p.Extra.LimitBytes:
+		r.Rule, r.LimitBytes = PodLimit, containers[0].LimitBytes+p.Extra.LimitBytes
 	}
 	return r
 }

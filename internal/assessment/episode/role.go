@@ -206,7 +206,7 @@ func (q inquiry) allRecorded() bool {
 	var unlisted int64
 	for _, c := range q.spec.lasting() {
 		if q.UsedBytes[c.Name] == 0 {
-			unlisted += c.RequestBytes
+			unlisted += c.RequestBytes + c.Extra.LimitBytes // SYN-39
 		}
 	}
 	return q.Used()+unlisted > 0 && unlisted < q.Threshold/smallPart

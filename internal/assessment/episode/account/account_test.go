@@ -36,6 +36,12 @@ func TestWhatIsTold(t *testing.T) {
 	requests, raised := episode.Pod{UID: "u", Containers: []episode.Container{{Name: "app", RequestBytes: 5 << 30}}}, fellow
 	raised.Containers = []episode.Container{{Name: "app", LimitBytes: 1 << 30}}
 	stranger.UID, stranger.Prefix = "w", "shop/we"
+	const ofContainer = `Container app exceeded its local ephemeral storage limit "1Mi". `
+	device := episode.Extra{RequestBytes: 768 << 10, LimitBytes: 768 << 10}
+	withDevice := episode.Pod{UID: "u", Workload: "Deployment web", Extra: device, Containers: []episode.Container{{Name: "app", LimitBytes: 256 << 10, Extra: device}}}
+	fellowWithDevice, sharedDevice := withDevice, withDevice
+	fellowWithDevice.UID, fellowWithDevice.Name, fellowWithDevice.Prefix = fellow.UID, fellow.Name, fellow.Prefix
+	sharedDevice.Containers = []episode.Container{{Name: "app", Extra: device}, {Name: "other", Extra: device}}
 	for _, tc := range []struct{ name, text, want, not string }{
 		{"an emptyDir", told(t, space, own), `Inferred.*176Ki.*leaves out emptyDir scratch.*Lost - The size of emptyDir scratch.*Deployment web.*sizeLimit`, `probably`},
 		{"no emptyDir", told(t, space, episode.Pod{UID: "u"}), `probably a bystander.*requests\.ephemeral-storage`, `emptyDir|limits`},
@@ -47,6 +53,12 @@ func TestWhatIsTold(t *testing.T) {
 		{"an init container's limit", told(t, total, fetches), `Raise the limit of init container fetch`, `app too`},
 		{"a sidecar's limit", told(t, total, own), `initContainers\[mesh\].*LimitRange.*Inferred.*for container app too`, `was deleted`},
 		{"another pod's spec", told(t, total, fellow), `Inferred.*initContainers\[mesh\].*taken from shop/web-fghij`, `mesh.*Inferred`},
+		{"a device in the pod's limit", told(t, total, withDevice), `comes from spec.containers\[app\]\S* \(256Ki\) and 768Ki that its devices add`, `has changed`},
+		{"a device in a container's limit", told(t, ofContainer, withDevice), `\(256Ki\), plus 768Ki that its devices add`, `storage \(1Mi\)`},
+		{"no device in a container's limit", told(t, ofContainer, own), `storage \(1Mi\)\.`, `devices`},
+		{"another pod's device", told(t, total, fellowWithDevice), `Inferred.*768Ki that its devices add`, `has changed`},
+		{"within a device's request", told(t, within, withDevice), `A higher request would not help`, `Set resources.requests`},
+		{"the message counts a shared device twice", told(t, within, sharedDevice), `Set resources.requests`, `would not help`},
 		{"no spec", told(t, total, stranger), `Lost.*deleted, and its spec`, `mesh`},
 		{"memory", told(t, "The node was low on resource: memory.", own), `short of memory`, `Inferred|Lost|What to change`},
 		{"an unknown message", told(t, "Gone fishing.", own), `does not know.*The message: Gone fishing\.$`, `cause|bystander`},

@@ -52,10 +52,16 @@ func (t *teller) containerLimit() {
 	c := episode.Container{Name: t.e.Subject, LimitBytes: t.e.LimitBytes}
 	if t.spec != nil {
 		if i := slices.IndexFunc(t.spec.Containers, func(o episode.Container) bool { return o.Name == c.Name }); i >= 0 {
-			c.Init, c.Defaulted = t.spec.Containers[i].Init, t.spec.Containers[i].Defaulted
+			c.Init, c.Defaulted, c.Extra = t.spec.Containers[i].Init, t.spec.Containers[i].Defaulted, t.spec.Containers[i].Extra
 		}
 	}
-	t.recorded("The limit is %s.", field(c))
+	// The message has the sum. Another pod's devices may add more than the evicted pod's whole limit.
+	if extra := c.Extra.LimitBytes; extra > 0 && extra < c.LimitBytes {
+		c.LimitBytes -= extra
+		t.fromSpec("The limit is %s, plus %s.", field(c), fromDevices(extra))
+	} else {
+		t.recorded("The limit is %s.", field(c))
+	}
 	t.inferred("That limit counts the container's logs, with the rotated ones, and its writable layer unless images have a disk of their own. It does not count volumes.")
 	t.change("Set a higher limit for container %s in %s, or have it log and write less.", c.Name, t.template())
 }
@@ -66,19 +72,29 @@ func (t *teller) podLimit() {
 		t.change("Raise resources.limits.ephemeral-storage of its containers in %s, or write less.", t.template())
 		return
 	}
-	if !t.own && !slices.ContainsFunc(t.spec.Containers, func(c episode.Container) bool { return c.LimitBytes == t.e.LimitBytes }) && t.spec.LimitBytes() != t.e.LimitBytes {
-		t.inferred("%s has other limits, so the template has changed since.", t.spec.Name)
+	extra := t.spec.Extra.LimitBytes
+	specified := t.e.LimitBytes - extra // the message has the sum
+	ofOneContainer := slices.ContainsFunc(t.spec.Containers, func(c episode.Container) bool { return c.LimitBytes == specified })
+	if !t.own && !ofOneContainer && t.spec.LimitBytes() != specified {
+		changed := "the template has changed since"
+		if extra > 0 {
+			changed += ", or its devices add another amount"
+		}
+		t.inferred("%s has other limits, so %s.", t.spec.Name, changed)
 		t.change("Check that the sum of resources.limits.ephemeral-storage in %s covers all that the pod writes.", t.template())
 		return
 	}
 	var limited, unlimited []string
 	for _, c := range t.spec.Containers {
 		switch lasting := !c.Init || c.Sidecar; {
-		case c.LimitBytes > 0 && (lasting || t.spec.LimitBytes() < t.e.LimitBytes): // an init container's counts if it is higher
+		case c.LimitBytes > 0 && (lasting || t.spec.LimitBytes() < specified): // an init container's counts if it is higher
 			limited = append(limited, field(c))
 		case lasting:
 			unlimited = append(unlimited, c.Name)
 		}
+	}
+	if extra > 0 {
+		limited = append(limited, fromDevices(extra))
 	}
 	if len(limited) > 0 {
 		t.fromSpec("The limit comes from %s.", list(limited))
@@ -109,6 +125,11 @@ func (t *teller) fromSpec(format string, args ...any) {
 	} else {
 		t.inferred(format, args...)
 	}
+}
+
+// fromDevices names the part of a limit that is in no spec (LSE-13).
+func fromDevices(bytes int64) string {
+	return size(bytes) + " that its devices add (DRA, status.extraNodeAllocatableResources)"
 }
 
 // field is where a container's limit stands.

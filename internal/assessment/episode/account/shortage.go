@@ -218,7 +218,11 @@ func owner(name string) string {
 
 // withinRequests says that the message names no container above its request, and that there was nothing else to count.
 func (t *teller) withinRequests() bool {
-	return t.e.By == history.ByKubelet && t.e.Threshold > 0 && t.e.Used() == 0 && t.own && t.spec.RequestBytes() > 0 && len(t.emptyDirs()) == 0
+	namesNone := t.e.By == history.ByKubelet && t.e.Threshold > 0 && t.e.Used() == 0
+	if !namesNone || !t.own {
+		return false
+	}
+	return t.spec.RequestBytes() > 0 && t.spec.MessageShowsExcess() && len(t.emptyDirs()) == 0
 }
 
 // advice says what to change about an evicted pod.

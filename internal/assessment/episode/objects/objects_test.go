@@ -98,11 +98,14 @@ func TestSpecOfADeletedPod(t *testing.T) {
  "spec":{"initContainers":[{"name":"mesh","restartPolicy":"Always","resources":{"limits":{"ephemeral-storage":"1Ki"}}}],
  "containers":[{"name":"app","resources":{"requests":{"ephemeral-storage":"2k"},"limits":{"ephemeral-storage":"1e999999999"}},
   "volumeMounts":[{"name":"tmp","mountPath":"/tmp"},{"name":"logs","mountPath":"/logs","readOnly":true}]}],
- "volumes":[{"name":"tmp","emptyDir":{"sizeLimit":"5"}},{"name":"logs","hostPath":{"path":"/var/log"}}]}}}`
+ "volumes":[{"name":"tmp","emptyDir":{"sizeLimit":"5"}},{"name":"logs","hostPath":{"path":"/var/log"}}]},
+ "status":{"extraNodeAllocatableResources":[{"containerName":"app","limits":{"ephemeral-storage":"7"}},
+  {"containerName":"","requests":{"ephemeral-storage":"8"},"limits":{"ephemeral-storage":"9"}}]}}}`
 	}).Deleted(t.Context())
 	want := []episode.Pod{{
 		Name: "shop/web-5d-abcde", UID: "u1", Workload: "Deployment web", Prefix: "shop/web-5d-", Deleted: true,
-		Containers: []episode.Container{{Name: "mesh", Init: true, Sidecar: true, LimitBytes: 1024, Defaulted: true}, {Name: "app", RequestBytes: 2000}},
+		Containers: []episode.Container{{Name: "mesh", Init: true, Sidecar: true, LimitBytes: 1024, Defaulted: true}, {Name: "app", RequestBytes: 2000, Extra: episode.Extra{LimitBytes: 7}}},
+		Extra:      episode.Extra{RequestBytes: 8, LimitBytes: 9},
 		Volumes:    []episode.Volume{{Kind: episode.EmptyDir, Name: "tmp", MountPath: "/tmp", LimitBytes: 5}},
 	}}
 	if diff := cmp.Diff(want, f.Pods); diff != "" {

@@ -31,7 +31,14 @@ type pod struct {
 		StartTime                                time.Time
 		Conditions                               []corev1.PodCondition
 		InitContainerStatuses, ContainerStatuses []containerStatus
+		ExtraNodeAllocatableResources            []extraEntry
 	}
+}
+
+// extraEntry is what devices add to a container, or with an empty name to the pod.
+type extraEntry struct {
+	ContainerName    string
+	Requests, Limits map[corev1.ResourceName]string
 }
 
 type container struct {
@@ -62,7 +69,7 @@ func (p pod) addTo(f *episode.Facts) {
 		Name: m.Namespace + "/" + m.Name, UID: string(m.UID), Node: p.Spec.NodeName, Workload: workloadOf(m), Created: m.CreationTimestamp.Time,
 		Priority: p.Spec.Priority, Critical: p.Spec.Priority >= engine.SystemCritical || m.Annotations[corev1.MirrorPodAnnotationKey] != "",
 		Phase: p.Status.Phase, Started: p.started(), NeverRan: p.started() && !p.ran(), Deleted: m.DeletionTimestamp != nil,
-		Containers: p.containers(), Volumes: p.volumes(),
+		Containers: p.containers(), Volumes: p.volumes(), Extra: p.extra(""),
 	}
 	if m.GenerateName != "" {
 		out.Prefix = m.Namespace + "/" + m.GenerateName
@@ -118,9 +125,23 @@ func (p pod) containers() (out []episode.Container) {
 			RequestBytes: episode.Quantity(c.Resources.Requests[corev1.ResourceEphemeralStorage]),
 			LimitBytes:   episode.Quantity(c.Resources.Limits[corev1.ResourceEphemeralStorage]),
 			Defaulted:    defaulted(p.Metadata.Annotations["kubernetes.io/limit-ranger"], c.Name),
+			Extra:        p.extra(c.Name),
 		})
 	}
 	return out
+}
+
+// extra is what devices add to a container, or for an empty name to the pod.
+func (p pod) extra(container string) episode.Extra {
+	for _, e := range p.Status.ExtraNodeAllocatableResources {
+		if e.ContainerName == container {
+			return episode.Extra{
+				RequestBytes: episode.Quantity(e.Requests[corev1.ResourceEphemeralStorage]),
+				LimitBytes:   episode.Quantity(e.Limits[corev1.ResourceEphemeralStorage]),
+			}
+		}
+	}
+	return episode.Extra{}
 }
 
 // defaulted says whether the LimitRanger's note has a container's limit. It lists parts such as
