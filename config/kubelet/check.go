@@ -149,7 +149,7 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 		no("mode crio is for nodes without CRI-O", "a real CRI-O runs on this node (process %d)", f.RunsCRIO[0])
 	}
 	for _, socket := range f.Sockets {
-		if socket.Path != crioSocket || socket.Owner == "cleave" || len(f.RunsCRIO) > 0 {
+		if socket.Path != crioSocket || socket.ofModeCRIO() || len(f.RunsCRIO) > 0 {
 			continue
 		}
 		no("stop what listens on "+crioSocket, "%s is in use by %s", crioSocket, cmp.Or(socket.Owner, "an unknown process"))
@@ -395,22 +395,6 @@ func PodLogs(s Settings, f Facts) doctor.Result {
 	}
 	return doctor.Warned(fmt.Sprintf("%s is on %s, the kubelet's root folder %s on %s: the kubelet does not notice when logs fill their disk", s.PodLogsDir.Value, f.Logs.Device, s.RootDir.Value, f.NodeFS.Device),
 		"put podLogsDir on the filesystem of the kubelet's root folder, or watch it by other means")
-}
-
-// Kubeadm says whether kubeadm will refuse to run because it finds two runtimes.
-func Kubeadm(s Settings, f Facts) doctor.Result {
-	var found []string
-	for _, socket := range f.Sockets {
-		found = append(found, socket.Path)
-	}
-	if len(found) < 2 {
-		return doctor.Passed("kubeadm has no two runtimes to choose from")
-	}
-	if !f.Kubeadm {
-		return doctor.Passed("not used here; it would find several runtimes: %s", strings.Join(found, ", "))
-	}
-	return doctor.Warned("finds several runtimes and refuses to choose: "+strings.Join(found, ", "),
-		fmt.Sprintf("call it with --cri-socket %s, or write that as nodeRegistration.criSocket in its configuration", cmp.Or(s.RuntimeEndpoint.Value, "unix:///PATH")))
 }
 
 // Labels checks that SELinux lets pods and the kubelet access cleave's files.

@@ -235,13 +235,48 @@ func TestPodLogs(t *testing.T) {
 
 func TestKubeadm(t *testing.T) {
 	t.Parallel()
-	s, f := settingsOf(t, []string{"--container-runtime-endpoint=unix:///run/crio/crio.sock"}, written{}), plainNode("crio")
+	const ours = "unix:///run/crio/crio.sock"
+	s, f := settingsOf(t, []string{"--container-runtime-endpoint=" + ours}, written{}), plainNode("crio")
 	f.Kubeadm = true
 	expect(t, Kubeadm(s, f), doctor.Pass)
-	f.Sockets = []Socket{{Path: "/var/run/containerd/containerd.sock"}, {Path: crioSocket}}
-	expect(t, Kubeadm(s, f), doctor.Warn, "/var/run/containerd/containerd.sock, /var/run/crio/crio.sock", "--cri-socket unix:///run/crio/crio.sock")
+	containerd := Socket{Path: "/var/run/containerd/containerd.sock", Owner: "containerd"}
+	f.Sockets = []Socket{containerd, {crioSocket, "cleave"}}
+	expect(t, Kubeadm(s, f), doctor.Pass, "--cri-socket "+ours, "annotation")
+	f.Sockets = append(f.Sockets, Socket{"/var/run/cri-dockerd.sock", "cri-docker.socket"})
+	expect(t, Kubeadm(s, f), doctor.Warn, "cri-dockerd.sock")
+	f.Sockets = []Socket{{containerd.Path, "cleave"}, {crioSocket, "crio"}} // after an install with --redirect
+	expect(t, Kubeadm(s, f), doctor.Warn)
+	f.Sockets = []Socket{containerd, {Path: crioSocket}}
+	expect(t, Kubeadm(s, f), doctor.Warn, "/var/run/containerd/containerd.sock, /var/run/crio/crio.sock", "--cri-socket "+ours)
 	f.Kubeadm = false
 	expect(t, Kubeadm(s, f), doctor.Pass, "not used here")
+}
+
+func TestKubeadmUpgrade(t *testing.T) {
+	t.Parallel()
+	const ours, containerd = "unix:///run/crio/crio.sock", "unix:///var/run/containerd/containerd.sock"
+	for _, tc := range []struct {
+		name, recorded, flag string
+		want                 doctor.Level
+	}{
+		{"it keeps the endpoint", ours, "-v=2", doctor.Pass},
+		{"it has another path for the socket", "unix:///var/run/crio/crio.sock", "-v=2", doctor.Pass},
+		{"it goes back to containerd", containerd, "-v=2", doctor.Warn},
+		{"a flag overrides the file", containerd, "--container-runtime-endpoint=" + ours, doctor.Pass},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			n := newFakeNode(t)
+			n.process(42, "kubelet", "--config=/config.yaml", tc.flag)
+			n.write("root/42/config.yaml", head+"containerRuntimeEndpoint: "+ours+"\n")
+			n.write("root/42"+kubeadmInstanceFile, "containerRuntimeEndpoint: "+tc.recorded+"\n")
+			s, err := n.find(Choice{})
+			must(t, err)
+			f := Facts{Kubeadm: true, Sockets: []Socket{{Path: SocketPath(containerd)}, {crioSocket, "cleave"}}}
+			Reader{Proc: n.path("proc")}.Surroundings(t.Context(), 42, &f)
+			expect(t, Kubeadm(s, f), tc.want, ours)
+		})
+	}
 }
 
 func TestUsesKubeadm(t *testing.T) {
@@ -318,9 +353,6 @@ func TestSurroundings(t *testing.T) {
 	}
 	if f := look(); f.SameMounts != nil {
 		t.Error("mounts that can't be compared are said to be known")
-	}
-	if name := (Reader{Proc: n.path("proc")}).NameOf(43); name != "crio" {
-		t.Errorf("process 43 is called %q", name)
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // Program is a program that runs a kubelet inside its own process.
@@ -31,19 +33,24 @@ var (
 	errUntold = errors.New("its arguments are unknown")
 )
 
-// k3sTitle is what k3s overwrites its arguments with. A parent that only collects its log has
-// "init" there, and its containerd another name.
-var k3sTitle = regexp.MustCompile(`(^|/)k3s(-[\w.-]+)? (server|agent)$`)
+// k3sTitle matches what k3s overwrites its arguments with while it runs a node. A parent that only
+// collects its log has "init" there.
+var k3sTitle = regexp.MustCompile(` (server|agent)$`)
 
-// programOf is the program with this argv[0]; empty if it is none of them.
-func programOf(name string) Program {
+// programOf returns the Program that a process runs; empty if it is none of them.
+func programOf(p process.Program) Program {
 	switch {
-	case filepath.Base(name) == string(Kubelite):
+	case p.Is(string(Kubelite)):
 		return Kubelite
-	case strings.Contains(name, string(K3s)) && k3sTitle.MatchString(name):
+	case isOf(p, string(K3s)) && k3sTitle.MatchString(p.Args[0]):
 		return K3s
 	}
 	return ""
+}
+
+// isOf reports whether a program is a distribution's own, such as k3s or k3s-server.
+func isOf(p process.Program, distribution string) bool {
+	return p.Is(distribution) || strings.HasPrefix(p.Name, distribution+"-")
 }
 
 // host is a running process of a Program.
@@ -58,8 +65,7 @@ type host struct {
 }
 
 // embedded reads the settings of the kubelet inside a process. Every error is an ErrEmbedded.
-func (r Reader) embedded(pid int, argv []string, tree *root) (s Settings, err error) {
-	program := programOf(argv[0])
+func (r Reader) embedded(pid int, program Program, argv []string, tree *root) (s Settings, err error) {
 	h := host{Reader: r, pid: pid, argv: argv, tree: tree}
 	switch h.roots, err = r.rootDirs(pid); {
 	case err != nil:

@@ -38,6 +38,9 @@ type Facts struct {
 	// Kubeadm says whether kubeadm is used on this node.
 	Kubeadm bool
 	SELinux SELinux
+
+	// kubeadmEndpoint is the runtime endpoint that kubeadm has recorded in a file.
+	kubeadmEndpoint string
 }
 
 // Disk has the properties of a filesystem that matter for thresholds.
@@ -56,7 +59,8 @@ type Disk struct {
 // Socket is a unix socket on which a program answers.
 type Socket struct {
 	Path string
-	// Owner is the base name of the program that listens; empty if unknown.
+	// Owner is the program that listens, or the socket unit for which systemd does. It is "cleave" for
+	// cleave's own unit, too, and empty if unknown.
 	Owner string
 }
 
@@ -95,8 +99,8 @@ func UsesKubeadm(root string) bool {
 	return false
 }
 
-// Surroundings checks a kubelet's environment: its mounts, /var/run in its view, and whether a
-// CRI-O runs. Facts that can't be determined stay nil.
+// Surroundings checks a kubelet's environment: its mounts, /var/run in its view, kubeadm's record,
+// and whether a CRI-O runs. Facts that can't be determined stay nil.
 func (r Reader) Surroundings(ctx context.Context, pid int, f *Facts) {
 	theirs, err := os.Readlink(r.path(strconv.Itoa(pid), "ns", "mnt"))
 	ours, ownErr := os.Readlink(r.path("self", "ns", "mnt"))
@@ -111,15 +115,7 @@ func (r Reader) Surroundings(ctx context.Context, pid int, f *Facts) {
 	if pids, err := r.Named(ctx, "crio"); err == nil {
 		f.RunsCRIO = pids
 	}
-}
-
-// NameOf is the base name of a process's argv[0], or empty.
-func (r Reader) NameOf(pid int) string {
-	args, err := r.args(pid)
-	if err != nil || len(args) == 0 {
-		return ""
-	}
-	return filepath.Base(args[0])
+	f.kubeadmEndpoint = r.kubeadmEndpoint(pid)
 }
 
 // LookSELinux reads whether SELinux is on, and the labels of paths (key) and of their models

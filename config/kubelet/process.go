@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // Errors that callers can distinguish.
@@ -149,7 +151,7 @@ type candidate struct {
 // kubelets reads all of the node's kubelets; there is at least one. A Program that runs none does
 // not count.
 func (r Reader) kubelets(ctx context.Context) ([]candidate, error) {
-	pids, err := r.matching(ctx, func(name string) bool { return filepath.Base(name) == "kubelet" || programOf(name) != "" })
+	pids, err := r.matching(ctx, func(p process.Program) bool { return p.Is("kubelet") || programOf(p) != "" })
 	if err != nil {
 		return nil, err
 	}
@@ -233,17 +235,17 @@ func SocketPath(endpoint string) string {
 	return ""
 }
 
-// Named lists the node's own processes whose argv[0] has this base name, in the order of their
+// Named lists the node's own processes that run the program of this name, in the order of their
 // numbers. Processes in pods are left out: there any program may use that name, and pass files that
 // take a gibibyte to read. A kubelet runs as root, and in the PID namespace of the node, like CRI-O
 // and cleave. Also left out are processes that only print their version or help, and children that
 // have not called exec yet.
 func (r Reader) Named(ctx context.Context, name string) ([]int, error) {
-	return r.matching(ctx, func(first string) bool { return filepath.Base(first) == name })
+	return r.matching(ctx, func(p process.Program) bool { return p.Is(name) })
 }
 
-// matching is Named for any test of argv[0].
-func (r Reader) matching(ctx context.Context, matches func(string) bool) ([]int, error) {
+// matching is Named for any test of the program.
+func (r Reader) matching(ctx context.Context, matches func(process.Program) bool) ([]int, error) {
 	entries, err := os.ReadDir(r.path())
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
@@ -258,8 +260,10 @@ func (r Reader) matching(ctx context.Context, matches func(string) bool) ([]int,
 			continue
 		}
 		args, err := r.args(pid)
-		// A process that has ended does not count; a kernel thread and a zombie have no arguments.
-		if err == nil && len(args) > 0 && matches(args[0]) && r.ofNode(pid) && !r.transient(pid, args) {
+		if err != nil || len(args) == 0 {
+			continue // it has ended, or is a kernel thread or a zombie
+		}
+		if matches(process.Identify(r.path(), pid, args)) && r.ofNode(pid) && !r.transient(pid, args) {
 			out = append(out, pid)
 		}
 	}
@@ -351,10 +355,11 @@ func (r Reader) read(pid int) (Settings, error) {
 
 // settings reads the settings of a process with these arguments and files.
 func (r Reader) settings(pid int, argv []string, tree *root) (Settings, error) {
-	if programOf(argv[0]) != "" {
-		return r.embedded(pid, argv, tree)
+	running := process.Identify(r.path(), pid, argv)
+	if program := programOf(running); program != "" {
+		return r.embedded(pid, program, running.Args, tree)
 	}
-	args, err := kubeletArgs(argv)
+	args, err := kubeletArgs(running)
 	if err != nil {
 		return Settings{}, err
 	}
@@ -371,17 +376,18 @@ func gone(err error) error {
 	return err
 }
 
-// kubeletArgs are the kubelet's own arguments from argv.
-func kubeletArgs(argv []string) ([]string, error) {
-	name, rest := filepath.Base(argv[0]), argv[1:]
-	// A process may overwrite argv with a title, as k3s does: one string.
-	word, _, _ := strings.Cut(name, " ")
-	for _, program := range []string{"k3s", "rke2", "k0s", "microk8s", "minikube"} {
-		if word == program || strings.HasPrefix(word, program+"-") {
-			return nil, fmt.Errorf("%w, %s, whose arguments are not the kubelet's", ErrEmbedded, word)
+// kubeletArgs returns the kubelet's own arguments from the command line of a program.
+func kubeletArgs(p process.Program) ([]string, error) {
+	if len(p.Args) == 0 {
+		return nil, errors.New("its program is unknown")
+	}
+	for _, distribution := range []string{"k3s", "rke2", "k0s", "microk8s", "minikube"} {
+		if isOf(p, distribution) {
+			return nil, fmt.Errorf("%w, %s, whose arguments are not the kubelet's", ErrEmbedded, p.Name)
 		}
 	}
-	if name != "kubelet" && len(rest) > 0 && rest[0] == "kubelet" {
+	rest := p.Args[1:]
+	if !p.Is("kubelet") && len(rest) > 0 && rest[0] == "kubelet" {
 		rest = rest[1:] // hyperkube kubelet --flags
 	}
 	return rest, nil

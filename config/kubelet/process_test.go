@@ -101,6 +101,8 @@ func (n fakeNode) process(pid int, args ...string) {
 	n.t.Helper()
 	p := "proc/" + strconv.Itoa(pid)
 	n.write(p+"/cmdline", strings.Join(args, "\x00")+"\x00")
+	program, _, _ := strings.Cut(args[0], " ") // of a title
+	n.link(p+"/exe", program)
 	n.write(p+"/status", "Name:\tx\nUid:\t0\t0\t0\t0\n")
 	// The name in parentheses may contain anything.
 	n.write(p+"/stat", fmt.Sprintf("%d (a) b) S 1 1 1 0 -1 4194560 1 0 0 0 1 1 0 0 20 0 9 0 %d 1 1 1", pid, 100*pid))
@@ -280,6 +282,22 @@ func TestFind(t *testing.T) {
 	}
 	if s, err := n.find(Choice{PID: 8}); err != nil || s.RootDir.Value != "/h" {
 		t.Errorf("hyperkube: %+v, %v", s.RootDir, err)
+	}
+}
+
+// The kubelet is found by its executable, whatever argv[0] says.
+func TestFindByExecutable(t *testing.T) {
+	t.Parallel()
+	n := newFakeNode(t)
+	n.process(5, "/usr/bin/sleep")
+	n.write("proc/5/cmdline", "kubelet\x00")
+	if s, err := n.find(Choice{}); !errors.Is(err, ErrNotRunning) {
+		t.Errorf("another program with that argv[0]: process %d, %v", s.PID, err)
+	}
+	n.process(6, "/opt/kubelet-v1.37.2")
+	n.write("proc/6/cmdline", "node-agent\x00--root-dir=/r\x00")
+	if s, err := n.find(Choice{}); err != nil || s.RootDir.Value != "/r" {
+		t.Errorf("a kubelet with another argv[0]: process %d, %v", s.PID, err)
 	}
 }
 

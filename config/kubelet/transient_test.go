@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"testing"
@@ -38,12 +39,15 @@ func TestForkIsNotItsParent(t *testing.T) {
 		t.Skip("needs root: only root's processes are listed")
 	}
 	name := fmt.Sprintf("forking-%d", os.Getpid())
+	bash, err := exec.LookPath("bash")
+	must(t, err)
+	program := filepath.Join(t.TempDir(), name)
+	must(t, os.Symlink(bash, program))
 	for script, children := range map[string]int{
-		`(echo; read -r _); :`:                      0,
-		`(exec -a "$0" sh -c 'echo; read -r _'); :`: 1,
+		`(echo; read -r _); :`:                0,
+		`(exec "$0" -c 'echo; read -r _'); :`: 1,
 	} {
-		cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
-		cmd.Args[0] = name
+		cmd := exec.CommandContext(t.Context(), program, "-c", script)
 		stop, err := cmd.StdinPipe()
 		must(t, err)
 		ready, err := cmd.StdoutPipe()
@@ -64,7 +68,8 @@ func TestChildCallsExecMeanwhile(t *testing.T) {
 	t.Parallel()
 	n := newFakeNode(t)
 	n.process(5, "kubelet")
-	n.process(6, "iptables", "-V")
+	n.process(6, "kubelet")
+	n.write("proc/6/cmdline", "iptables\x00-V\x00")
 	cmdline, afterExec := n.path("proc/6/cmdline"), n.path("after-exec")
 	must(t, os.Rename(cmdline, afterExec))
 	must(t, syscall.Mkfifo(cmdline, 0o600))

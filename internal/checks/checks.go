@@ -6,11 +6,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
@@ -18,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
 	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/internal/lib/statefile"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/node/runtimes"
@@ -160,8 +159,7 @@ func examineRunning(ctx context.Context, socket string) (out []doctor.Result) {
 
 // passesThrough reports whether the process on a socket is `cleave serve --passthrough`, which has no control socket to ask.
 func passesThrough(ctx context.Context, socket string) bool {
-	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", unixsock.Listener(ctx, socket)))
-	return err == nil && slices.Contains(strings.Split(string(command), "\x00"), "--passthrough")
+	return slices.Contains(process.ProgramOf(unixsock.Listener(ctx, socket)).Args, "--passthrough")
 }
 
 func checkRoot(context.Context) doctor.Result {

@@ -120,6 +120,7 @@ func TestExamineKubelet(t *testing.T) {
 	write("root/run/x", "")
 	for link, to := range map[string]string{
 		"proc/42/root": filepath.Join(dir, "root"), "proc/42/cwd": "/", "root/var": "/", "proc/42/ns/mnt": "mnt:[1]", "proc/self/ns/mnt": "mnt:[1]",
+		"proc/42/exe": "kubelet",
 	} {
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, link)), 0o755); err != nil {
 			t.Fatal(err)
@@ -156,14 +157,14 @@ func TestExamineKubelet(t *testing.T) {
 func TestOwnerOf(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
-	if _, answers := ownerOf(t.Context(), kubelet.Reader{}, socket); answers {
+	if _, answers := ownerOf(t.Context(), socket); answers {
 		t.Error("a socket that does not exist answers")
 	}
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	owner, answers := ownerOf(t.Context(), kubelet.Reader{}, socket)
+	owner, answers := ownerOf(t.Context(), socket)
 	if !answers || owner != filepath.Base(os.Args[0]) {
 		t.Errorf("got %q, %v, want this program, %q", owner, answers, os.Args[0])
 	}

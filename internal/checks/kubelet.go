@@ -15,8 +15,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/kube/rights"
-	"github.com/cleave-cri/cleave/proxy/criocompat"
-	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
@@ -97,10 +95,7 @@ func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader,
 	f.WrongSummary, f.WrongSummaryRemedy = crio.Verdict(ctx, cfg.StateDir, s)
 	reader.Surroundings(ctx, s.PID, &f)
 	for _, path := range kubelet.KubeadmSockets() {
-		if owner, answers := ownerOf(ctx, reader, path); answers {
-			if owner == "systemd" && cfg.Mode == config.ModeCRIO && path == criocompat.Socket {
-				owner = "cleave" // the kernel names the process that made the socket, here for cleave.socket
-			}
+		if owner, answers := ownerOf(ctx, path); answers {
 			f.Sockets = append(f.Sockets, kubelet.Socket{Path: path, Owner: owner})
 		}
 	}
@@ -119,18 +114,6 @@ func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader,
 	}
 	f.SELinux = kubelet.LookSELinux("/sys/fs/selinux", models)
 	return f
-}
-
-// ownerOf says whether a process answers on a socket, and that process's name if the kernel reports
-// it.
-func ownerOf(ctx context.Context, reader kubelet.Reader, path string) (owner string, answers bool) {
-	if alive, err := unixsock.Alive(path); err != nil || !alive {
-		return "", false
-	}
-	if pid := unixsock.Listener(ctx, path); pid > 0 {
-		owner = reader.NameOf(pid)
-	}
-	return owner, true
 }
 
 // diskAt is the filesystem of a path, nil if it is not known.

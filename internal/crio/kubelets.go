@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 )
@@ -34,6 +35,7 @@ func asking(listen string) func(context.Context, int32) (Kubelet, error) {
 // path.
 func identify(ctx context.Context, reader kubelet.Reader, listen string, pid int32, deviceOf func(path string) (string, error)) (Kubelet, error) {
 	settings, err := reader.Read(int(pid))
+	program := process.ProgramIn(reader.Proc, int(pid))
 	switch {
 	case err == nil && settings.Program != "" && isRuntimeOf(settings, listen):
 		// It first asks before its settings can be read, and has to get the same answer later.
@@ -53,12 +55,12 @@ func identify(ctx context.Context, reader kubelet.Reader, listen string, pid int
 		}
 		return k, nil
 	case err == nil:
-		return Kubelet{}, fmt.Errorf("%w: %s, process %d, has the runtime %q", ErrStranger, reader.NameOf(int(pid)), pid, settings.RuntimeEndpoint.Value)
+		return Kubelet{}, fmt.Errorf("%w: %s, process %d, has the runtime %q", ErrStranger, program.Name, pid, settings.RuntimeEndpoint.Value)
 	case errors.Is(err, kubelet.ErrInPod):
 		return Kubelet{}, fmt.Errorf("%w: %w", ErrStranger, err)
 	case pid == 0:
 		return Kubelet{Unread: true}, errors.New("it runs in another PID namespace than cleave")
-	case reader.NameOf(int(pid)) == "kubelet", errors.Is(err, kubelet.ErrEmbedded):
+	case program.Is("kubelet"), errors.Is(err, kubelet.ErrEmbedded):
 		return unread(reader, int(pid)), err
 	}
 	return Kubelet{}, fmt.Errorf("%w: %w", ErrStranger, err)

@@ -130,6 +130,10 @@ func TestKSS18_WhoAsksForTheDisks(t *testing.T) {
 			os.Symlink(filepath.Join(dir, "tree"), filepath.Join(dir, of, "root")), os.Symlink("/", filepath.Join(dir, of, "cwd"))); err != nil {
 			t.Fatal(err)
 		}
+		program, _, _ := strings.Cut(tc.args[0], " ") // of a title
+		if err := os.Symlink(program, filepath.Join(dir, of, "exe")); err != nil {
+			t.Fatal(err)
+		}
 		k, err := identify(t.Context(), reader, "/run/crio/crio.sock", pid, devices)
 		switch {
 		case tc.stranger:

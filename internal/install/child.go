@@ -34,9 +34,11 @@ func distributions() (out []distribution) {
 	return out
 }
 
-// kubelets are the process names of kubelets (proc_pid_comm(5)): in k3s it is k3s itself, in
+// runsKubelet reports whether a process is a kubelet or has one inside: in k3s it is k3s itself, in
 // microk8s all of Kubernetes.
-func kubelets() []string { return []string{"kubelet", "k3s-server", "k3s-agent", "k3s", "kubelite"} }
+func runsKubelet(pid int) bool {
+	return slices.ContainsFunc([]string{"kubelet", "k3s-server", "k3s-agent", "k3s", "kubelite"}, process.ProgramOf(pid).Is)
+}
 
 // fixedRuntime is a containerd whose socket can't be moved.
 type fixedRuntime struct {
@@ -75,7 +77,7 @@ func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 		if err != nil {
 			return nil, fmt.Errorf("look at the runtime on %s: %w", d.Socket, err)
 		}
-		if !d.fixes(args) {
+		if !d.fixes(process.Identify("/proc", pid, args)) {
 			continue
 		}
 		f := &fixedRuntime{distribution: d, parent: parentOf(pid)}
@@ -84,7 +86,7 @@ func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 			f.unknown = err.Error()
 		}
 		for _, c := range callers {
-			if slices.Contains(kubelets(), c.Name) {
+			if runsKubelet(c.PID) {
 				f.service = serviceOf(c.PID)
 			}
 		}
@@ -93,33 +95,32 @@ func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 	return nil, nil
 }
 
-// fixes reports whether no configuration of ours can move the socket of a process with these
-// arguments. k3s and rke2 may set it in the file that they generate at each start, and k3s
+// fixes reports whether no configuration of ours can move the socket of a running
+// program. k3s and rke2 may set it in the file that they generate at each start, and k3s
 // overwrites its child's arguments with "containerd ".
-func (d distribution) fixes(args []string) bool {
-	return hasAddressFlag(args) || d.Name != "" && len(args) > 0 && filepath.Base(strings.TrimSpace(args[0])) == "containerd"
+func (d distribution) fixes(program process.Program) bool {
+	return hasAddressFlag(program) || d.Name != "" && program.Is("containerd")
 }
 
 // hasAddressFlag reports whether a containerd has its socket on the command line, which overrides
 // its configuration (containerd, cmd/containerd/command).
-func hasAddressFlag(args []string) bool {
-	if len(args) == 0 || filepath.Base(args[0]) != "containerd" {
+func hasAddressFlag(program process.Program) bool {
+	if !program.Is("containerd") {
 		return false
 	}
-	return slices.ContainsFunc(args[1:], func(a string) bool {
+	return slices.ContainsFunc(program.Args[1:], func(a string) bool {
 		name, _, _ := strings.Cut(a, "=")
 		return name == "-a" || name == "--address" || name == "-address"
 	})
 }
 
-// parentOf is the name of a process's parent.
+// parentOf is the name of the program that a process's parent runs.
 func parentOf(pid int) string {
 	stat, err := process.Read(pid, procfs.Proc.Stat)
 	if err != nil {
 		return ""
 	}
-	name, _ := process.Read(stat.PPID, procfs.Proc.Comm) //nolint:errcheck // it has ended
-	return name
+	return process.ProgramOf(stat.PPID).Name
 }
 
 // serviceOf is the systemd service of a process, by its cgroup.
@@ -201,7 +202,7 @@ func leadsToCleave(place, own string) func(context.Context) error {
 			return nil // the kernel can't report it: the plan says so
 		}
 		for _, c := range callers {
-			if slices.Contains(kubelets(), c.Name) {
+			if runsKubelet(c.PID) {
 				return fmt.Errorf("%s (pid %d) is connected to the runtime, bypassing cleave", c.Name, c.PID)
 			}
 		}

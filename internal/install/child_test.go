@@ -2,8 +2,20 @@ package install
 
 import (
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
+
+// running returns the program of a process whose argv[0] names its executable.
+func running(args []string) process.Program {
+	if len(args) == 0 {
+		return process.Program{}
+	}
+	return process.Program{Name: filepath.Base(strings.TrimSpace(args[0])), Args: args}
+}
 
 // TestHasAddressFlag: k3s, k0s and microk8s start containerd with its socket on the command line;
 // containerd's own systemd unit does not, so that one may be moved by configuration.
@@ -24,7 +36,7 @@ func TestHasAddressFlag(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			if got := hasAddressFlag(tc.args); got != tc.want {
+			if got := hasAddressFlag(running(tc.args)); got != tc.want {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		})
@@ -36,11 +48,11 @@ func TestADistributionFixesItsSocket(t *testing.T) {
 	t.Parallel()
 	k3s, other := distributions()[0], distribution{Socket: "/run/other.sock"}
 	for _, args := range [][]string{{"containerd "}, {"containerd", "-c", "/var/lib/rancher/rke2/agent/etc/containerd/config.toml"}} {
-		if !k3s.fixes(args) || other.fixes(args) {
-			t.Errorf("%q: on k3s's socket %t, on another %t", args, k3s.fixes(args), other.fixes(args))
+		if program := running(args); !k3s.fixes(program) || other.fixes(program) {
+			t.Errorf("%q: on k3s's socket %t, on another %t", args, k3s.fixes(program), other.fixes(program))
 		}
 	}
-	if k3s.fixes([]string{"/usr/bin/cleave", "serve"}) {
+	if k3s.fixes(running([]string{"/usr/bin/cleave", "serve"})) {
 		t.Error("cleave in its place is taken for containerd")
 	}
 }

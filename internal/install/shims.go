@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
@@ -37,14 +38,16 @@ func strandedShims(proc string, r ctdconfig.Redirect) ([]string, error) {
 	}
 	var out []string
 	for _, e := range entries {
-		if _, err := strconv.Atoi(e.Name()); err != nil {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
 			continue
 		}
 		args, err := words(filepath.Join(proc, e.Name(), "cmdline"))
 		if err != nil {
 			return nil, fmt.Errorf("look for shims: %w", err)
 		}
-		if len(args) == 0 || !strings.HasPrefix(filepath.Base(args[0]), shimName) {
+		program := process.Identify(proc, pid, args)
+		if !strings.HasPrefix(program.Name, shimName) && !strings.HasPrefix(program.Link, shimName) {
 			continue
 		}
 		if endpoint.Socket(after(args, shimAddress)) != endpoint.Socket(r.From) {
@@ -64,7 +67,7 @@ func strandedShims(proc string, r ctdconfig.Redirect) ([]string, error) {
 			}
 		}
 		if endpoint.Socket(address) != endpoint.Socket(r.TTRPC) {
-			out = append(out, fmt.Sprintf("process %s, %s, container %s: %q instead of %s", e.Name(), filepath.Base(args[0]), after(args, "-id"), address, r.TTRPC))
+			out = append(out, fmt.Sprintf("process %s, %s, container %s: %q instead of %s", e.Name(), program.Name, after(args, "-id"), address, r.TTRPC))
 		}
 	}
 	return out, nil

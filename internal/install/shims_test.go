@@ -21,6 +21,12 @@ func fakeProcess(t *testing.T, proc, pid string, args, variables []string) {
 			t.Fatal(err)
 		}
 	}
+	if len(args) == 0 {
+		return
+	}
+	if err := os.Symlink(args[0], filepath.Join(dir, "exe")); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // TestStrandedShims: a shim of this containerd that sends its events elsewhere forbids a redirect;

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/pelletier/go-toml/v2"
-	"github.com/prometheus/procfs"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
@@ -123,7 +122,7 @@ func orOther(ctx context.Context, found string, k *kubelet.Settings, known []Dis
 		if noContainerd || k != nil && r.Name != "CRI-O" {
 			return r.Socket
 		}
-		if pid := unixsock.Listener(ctx, r.Socket); pid > 1 && !strings.HasPrefix(kubelet.Reader{}.NameOf(pid), "cleave") {
+		if pid := unixsock.Listener(ctx, r.Socket); pid > 1 && !process.ProgramOf(pid).IsCleave() {
 			return r.Socket
 		}
 	}
@@ -176,7 +175,7 @@ func foldersOfProcesses(ctx context.Context, socket string) (out runtimeFolders)
 	}
 	shims, _ := kubelet.Reader{}.Named(ctx, "containerd-shim-runc-v2") //nolint:errcheck // then the usual folders are tried
 	for _, pid := range shims {
-		args, _ := process.Read(pid, procfs.Proc.CmdLine) //nolint:errcheck // it has ended
+		args := process.ProgramOf(pid).Args
 		at := slices.Index(args, "-address")
 		// cleave may have renamed the socket.
 		if at < 0 || at+1 == len(args) || runFolder(args[at+1]) != runFolder(socket) {

@@ -110,8 +110,8 @@ func Start(ctx context.Context, o Options) (*Kubelet, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start the fake kubelet: %w", err), log.Close())
 	}
-	cmd := exec.Command("/proc/self/exe") // it outlives ctx
-	// cleave finds its kubelet and the kubelet's configuration by these arguments.
+	cmd := exec.Command(k.at(programLink)) // it outlives ctx
+	// cleave finds the kubelet's configuration by these arguments.
 	cmd.Args = []string{
 		"kubelet", "--config=" + k.at("config.yaml"), "--kubeconfig=" + k.Kubeconfig(), "--root-dir=" + o.RootDir, "--hostname-override=" + NodeName,
 	}
@@ -153,6 +153,9 @@ func (k *Kubelet) wait(ctx context.Context, heard *os.File) error {
 // ready is what a fake kubelet writes when it is ready.
 const ready = "ready"
 
+// programLink is a link to the running program. A process that is started through it is a kubelet for cleave.
+const programLink = "kubelet"
+
 func (k *Kubelet) at(name string) string { return filepath.Join(k.dir, name) }
 
 // Kubeconfig is the file for connecting to its API server.
@@ -184,6 +187,9 @@ func (k *Kubelet) prepare(o Options) error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
+	}
+	if err := os.Symlink("/proc/self/exe", k.at(programLink)); err != nil && !errors.Is(err, os.ErrExist) {
+		return err
 	}
 	ports, err := tcpport.Reserve(1)
 	if err != nil {

@@ -3,7 +3,6 @@ package unixsock
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
@@ -20,9 +19,8 @@ func CheckDescriptors(pid int) doctor.Check {
 
 func descriptorsOf(pid int) doctor.Result {
 	var limit unix.Rlimit
-	name, _ := process.Read(pid, procfs.Proc.Comm) //nolint:errcheck // then it has ended
 	open, err := process.Read(pid, procfs.Proc.FileDescriptors)
-	if err != nil || !strings.Contains(name, "cleave") || unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
+	if err != nil || !process.ProgramOf(pid).IsCleave() || unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
 		return doctor.Passed("no running cleave was found")
 	}
 	const spare = 8 // for a call, and its connection to the runtime

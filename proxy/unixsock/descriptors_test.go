@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/lib/process"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 func TestLackOfDescriptorsIsFound(t *testing.T) {
@@ -22,7 +24,13 @@ func TestLackOfDescriptorsIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { t.Log(errors.Join(cmd.Process.Kill(), cmd.Wait())) }()
-	awaitName(t, cmd.Process.Pid, "cleave")
+	// The kernel sets the name of a process before its arguments.
+	wait.Eventually(t.Context(), t, "the process has started", func() error {
+		if len(process.ProgramOf(cmd.Process.Pid).Args) == 0 {
+			return errors.New("it has no arguments")
+		}
+		return nil
+	})
 	for limit, want := range map[uint64]doctor.Level{100: doctor.Pass, 10: doctor.Fail} {
 		if err := unix.Prlimit(cmd.Process.Pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit, Max: 100}, nil); err != nil {
 			t.Fatal(err)

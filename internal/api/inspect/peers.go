@@ -9,6 +9,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -64,6 +65,6 @@ func PlaceStatus(k *inplace.Redirector) *view.PlaceStatus {
 		s.PastUnknown = err.Error()
 	}
 	// cleave's other processes call the runtime directly.
-	s.Past = slices.DeleteFunc(callers, func(c unixsock.Caller) bool { return c.Name == "cleave" })
+	s.Past = slices.DeleteFunc(callers, func(c unixsock.Caller) bool { return process.ProgramOf(c.PID).IsCleave() })
 	return s
 }

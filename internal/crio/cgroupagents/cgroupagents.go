@@ -7,12 +7,14 @@ import (
 	"strings"
 
 	"github.com/prometheus/procfs"
+
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 // Remedy says how a node with such an agent can use two disks.
 const Remedy = "put images and writable layers both on the second disk, or use mode cri with cleave's evictions (reclaim.evict)"
 
-// agents has their names, by the name of their process.
+// agents has their names, by the name of their program.
 var agents = map[string]string{
 	// It wants exactly 64 characters after "crio-" (falcosecurity/plugins, plugins/container/src/matchers).
 	"falco": "Falco",
@@ -32,8 +34,11 @@ func runningIn(proc string) (names []string) {
 		return nil
 	}
 	for _, p := range all {
-		if comm, err := p.Comm(); err == nil && agents[comm] != "" {
-			names = append(names, agents[comm])
+		program := process.ProgramIn(proc, p.PID)
+		for file, name := range agents {
+			if program.Is(file) {
+				names = append(names, name)
+			}
 		}
 	}
 	slices.Sort(names)

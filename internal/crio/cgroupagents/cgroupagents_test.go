@@ -29,6 +29,7 @@ func TestRunning(t *testing.T) {
 				err := os.Mkdir(dir, 0o700)
 				if name != "" {
 					err = errors.Join(err, os.WriteFile(filepath.Join(dir, "comm"), []byte(name+"\n"), 0o600))
+					err = errors.Join(err, os.WriteFile(filepath.Join(dir, "cmdline"), []byte(name+"\x00"), 0o600))
 				}
 				if err != nil {
 					t.Fatal(err)

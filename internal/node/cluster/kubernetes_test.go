@@ -13,11 +13,14 @@ import (
 	"github.com/cleave-cri/cleave/config"
 )
 
-// startKubelet starts a shell with the command line of a kubelet that uses a socket.
+// startKubelet starts a shell with the name and the command line of a kubelet that uses a socket.
 func startKubelet(t *testing.T, socket string) (pid int, stop func()) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", "echo; read _", "--container-runtime-endpoint=unix://"+socket)
-	cmd.Args[0] = "kubelet"
+	program := filepath.Join(t.TempDir(), "kubelet")
+	if err := os.Symlink("/bin/sh", program); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), program, "-c", "echo; read _", "--container-runtime-endpoint=unix://"+socket)
 	if _, err := cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 const (
@@ -53,8 +56,9 @@ type Log struct {
 // deviceOf returns "" for a folder whose device does not matter.
 func Ask(ctx context.Context, host, containerdRoot string, deviceOf func(folder string) string) *Usage {
 	// A connection would have systemd start a Docker that was stopped.
-	pid, _ := os.ReadFile(host + pidFile) //nolint:errcheck // then there is no such process
-	if name, err := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/comm"); err != nil || string(name) != "dockerd\n" {
+	written, _ := os.ReadFile(host + pidFile) //nolint:errcheck // then there is no such process
+	pid, err := strconv.Atoi(strings.TrimSpace(string(written)))
+	if err != nil || !process.ProgramOf(pid).Is("dockerd") {
 		return nil
 	}
 	c := client(host + socket)

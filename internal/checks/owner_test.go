@@ -1,0 +1,41 @@
+package checks
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestUnitOwning(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	write := writerIn(t, dir)
+	write("run/crio.sock", "")
+	write("run/cleave.sock", "")
+	if err := os.Symlink("run", filepath.Join(dir, "var-run")); err != nil {
+		t.Fatal(err)
+	}
+	const (
+		ours    = "DIR/run/crio.sock    cleave.socket   cleave.service\n"
+		theirs  = "DIR/run/crio.sock    podman.socket   podman.service\n"
+		modeCRI = "DIR/run/cleave.sock  cleave.socket   cleave.service\n"
+		netlink = "kobject-uevent 1     udev.socket     udev.service\n"
+		unknown = "an unknown socket unit of systemd"
+	)
+	for _, tc := range []struct{ name, table, want string }{
+		{"cleave's unit", netlink + ours, "cleave"},
+		{"another program's unit", modeCRI + theirs, "podman.socket"},
+		{"another unit with the same path", ours + theirs, "podman.socket"},
+		{"no unit has the path", modeCRI, unknown},
+		{"systemd does not answer", "", unknown},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			got := unitOwning(filepath.Join(dir, "var-run/crio.sock"), strings.ReplaceAll(tc.table, "DIR", dir))
+			if got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
