@@ -36,6 +36,14 @@ func keepingAsChartPod(ofNode config.Config) (config.Config, error) {
 	return ofNode, nil
 }
 
+// askingChartPod is [withChartPod] for a command that changes nothing, and so may go on with the node's configuration.
+func askingChartPod(ofNode config.Config) (config.Config, error) {
+	if cfg, err := withChartPod(ofNode); err == nil {
+		return cfg, nil
+	}
+	return ofNode, nil
+}
+
 // withChart is [chartConfig] with the control socket of the chart's pod, so that a prune appears in its timeline.
 func withChart(sent []byte, ofNode config.Config) (config.Config, error) {
 	socket, runs := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path())

@@ -22,6 +22,7 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd)
+	s.chart = askingChartPod
 	output := outputFlag(cmd)
 	cmd.PreRunE = output.check
 	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
