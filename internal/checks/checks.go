@@ -11,6 +11,8 @@ import (
 	"slices"
 	"time"
 
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/internal/api"
@@ -61,7 +63,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		}
 	}
 	store := snapshot.NewStore(conn, cfg.Runtime.Namespace).ReadOnce()
-	e.run(ctx, noRuntime, storeChecks(ctx, store, noRuntime == "")...)
+	e.run(ctx, noRuntime, storeChecks(ctx, store, runtimeapi.NewRuntimeServiceClient(conn), noRuntime == "")...)
 	const start = "`cleave install` shows how to install it; `cleave status` works without it"
 	if daemon.NoProxy != nil {
 		noCleave = "cleave runs without the proxy"

@@ -8,13 +8,15 @@ import (
 	"os"
 	"strings"
 
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
 // storeChecks are those of containerd, or for another runtime one that says what it lacks.
-func storeChecks(ctx context.Context, store *snapshot.Store, answers bool) []doctor.Check {
+func storeChecks(ctx context.Context, store *snapshot.Store, runtime runtimeapi.RuntimeServiceClient, answers bool) []doctor.Check {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if answers && store.Support(ctx) == snapshot.CRIOnly {
@@ -23,7 +25,13 @@ func storeChecks(ctx context.Context, store *snapshot.Store, answers bool) []doc
 		}}}
 	}
 	files := doctor.Check{Name: "containerd's files", Run: func(ctx context.Context) doctor.Result { return checkContainerdFiles(ctx, store) }}
-	return append(store.Checks(), store.CheckEmptied(), files)
+	checks := store.Checks()
+	for i, check := range checks {
+		if check.Name == oneSnapshotterCheck {
+			checks[i] = withoutEndedContainers(check, store, runtime)
+		}
+	}
+	return append(checks, store.CheckEmptied(), files)
 }
 
 // checkContainerdFiles checks whether containerd could still serve the kubelet after a

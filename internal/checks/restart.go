@@ -16,7 +16,7 @@ func restartsKubelet(ctx context.Context, check string) bool {
 	switch check {
 	case "kubelet", "mode cri", "mode crio", kubelet.ThresholdsCheck, "disk of pod logs", "next kubelet", "runtime's place", "log sizes":
 		return true
-	case "containerd's files", "containerd version", "one snapshotter", "NRI enabled in containerd":
+	case "containerd's files", "containerd version", oneSnapshotterCheck, "NRI enabled in containerd":
 		return install.KubeletFollowsContainerd(ctx)
 	}
 	return false
