@@ -38,6 +38,7 @@ func TestMove(t *testing.T) {
 		}
 		b.boot(t, "running-"+f.name, f, s).moveUnderPods(used, unused)
 	})
+	each("doctor", installForms(), func(t *testing.T, f form) { b.boot(t, "doctor-"+f.name, f, nodeSpec{}).staysHealthy(used) })
 	each("killed", two, func(t *testing.T, f form) { b.boot(t, "killed-"+f.name, f, nodeSpec{}).killInstalls(used, unused) })
 	each("released", []form{imagesApart, layersApart}, func(t *testing.T, f form) {
 		b.boot(t, "released-"+f.name, f, nodeSpec{}).moveReleased(used)

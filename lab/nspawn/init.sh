@@ -17,4 +17,5 @@ for path in $(find /run/sysctls -type f -printf '/%P\n'); do
 done
 ln -s null /dev/kmsg
 
-exec /lib/systemd/systemd
+# Under this name, as a kernel starts it.
+exec /sbin/init
