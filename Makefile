@@ -60,7 +60,7 @@ test-%: ## Run one suite, or one part of `make test`
 test-all: ## Run `make test` and all suites in turn, for hours; ONLY=PATTERN and SKIP=PATTERN choose
 	+@$(SUITES) $@
 
-release-check: ## All that has to pass before a release, for hours; it goes on where it was stopped
+release-check: ## All that has to pass before a release, for hours; it goes on where it was stopped, and PART=NAME runs one part
 	+@$(SUITES) $@
 
 bench-%: ## Run one benchmark; bench-report writes docs/performance.md

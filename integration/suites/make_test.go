@@ -24,7 +24,7 @@ func runMake(t *testing.T, args ...string) (string, error) {
 	}
 	cmd := exec.CommandContext(t.Context(), "make", args...)
 	cmd.Dir = checkout
-	theirs := []string{"MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ONLY", "SKIP", "RESULTS"}
+	theirs := []string{"MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ONLY", "SKIP", "PART", "RESULTS"}
 	for _, w := range table() {
 		for _, v := range w.vars {
 			theirs = append(theirs, v.name)
@@ -59,6 +59,7 @@ func TestReleasedTargets(t *testing.T) {
 		"clean":                    "rm -rf bin dist",
 		"lint":                     `golangci-lint run .*\./\.\.\.`,
 		"release-check":            "make test-upgrade #",
+		"release-check PART=long":  `^[^\n]*\n(make \S+ # part long: [^\n]*\n)+$`,
 		"summary":                  "suites -n summary",
 		"test":                     `(?s)== lint.*== test-unit.*== test-integration`,
 		"test-unit RESULTS=/r":     `--jsonfile /r/\S+ -- -race`,

@@ -20,7 +20,9 @@ import (
 
 // A check is a row that has to pass before a release.
 type check struct {
-	row    string
+	row string
+	// part names the checks that `make release-check PART=name` runs. Each part is a job of the release workflow.
+	part   string
 	vars   map[string]string
 	covers string // a promise or a guide
 }
@@ -29,28 +31,28 @@ type check struct {
 func releaseChecks() []check {
 	type vars = map[string]string
 	return []check{
-		{"lint", nil, "the house rules"},
-		{"test-api", nil, "programs that import a release go on compiling"},
-		{"test-demo", nil, "the README's demo"},
-		{"test-alerts", nil, "each alert"},
-		{"test-oracle", nil, "the rules are the kubelet's"},
-		{"test-long", nil, "released commands and data, all upgrades, and the guide Test split filesystems"},
-		{"test-release", nil, "the release's files, and go install"},
-		{"test-systemd-vm", nil, "install, reboot, rollback, and the upgrade by apt"},
-		{"test-runtimes", nil, "older runtimes: a missing fact means do nothing"},
-		{"test-fills", vars{"SEEDS": "20"}, "all is never called well while a pod can't write"},
-		{"test-prunes", nil, "a prune harms no pod"},
-		{"test-cluster-first-answer", nil, "the guide A node is full"},
-		{"test-cluster-large", nil, "looking costs no pod"},
-		{"test-cluster-evicted", nil, "the guide My pod was evicted"},
-		{"test-cluster-requests", nil, "following its advice costs no pod"},
-		{"test-fleet", nil, "the guide Watch a fleet"},
-		{"test-two-disks", nil, "the guide Two disks: as good as a plain mount"},
-		{"test-torture-snapshotter", vars{"CRASHES": "60"}, "a crash loses no layer"},
-		{"test-cluster-apps", vars{"RUNS": "1"}, "a node that would have had no incident has none"},
-		{"test-cluster-random", vars{"COUNT": "6", "NOPROXY": "3", "CASES": "random-.*"}, "the guide Reclaim and evict: no bystander is worse off"},
-		{"test-e2e-node", vars{"SETUPS": "crio", "SPECS": "KubeletSeparateDiskGC|Summary"}, "Kubernetes' own tests of two disks"},
-		{"test-guest-cgroup-v2", nil, "owners and evictions on cgroup v2"},
+		{"lint", "quick", nil, "the house rules"},
+		{"test-api", "quick", nil, "programs that import a release go on compiling"},
+		{"test-demo", "quick", nil, "the README's demo"},
+		{"test-alerts", "quick", nil, "each alert"},
+		{"test-oracle", "quick", nil, "the rules are the kubelet's"},
+		{"test-long", "long", nil, "released commands and data, all upgrades, and the guide Test split filesystems"},
+		{"test-release", "quick", nil, "the release's files, and go install"},
+		{"test-systemd-vm", "install", nil, "install, reboot, rollback, and the upgrade by apt"},
+		{"test-runtimes", "node", nil, "older runtimes: a missing fact means do nothing"},
+		{"test-fills", "node", vars{"SEEDS": "20"}, "all is never called well while a pod can't write"},
+		{"test-prunes", "node", nil, "a prune harms no pod"},
+		{"test-cluster-first-answer", "cluster", nil, "the guide A node is full"},
+		{"test-cluster-large", "cluster", nil, "looking costs no pod"},
+		{"test-cluster-evicted", "cluster", nil, "the guide My pod was evicted"},
+		{"test-cluster-requests", "cluster", nil, "following its advice costs no pod"},
+		{"test-fleet", "install", nil, "the guide Watch a fleet"},
+		{"test-two-disks", "install", nil, "the guide Two disks: as good as a plain mount"},
+		{"test-torture-snapshotter", "node", vars{"CRASHES": "60"}, "a crash loses no layer"},
+		{"test-cluster-apps", "cluster", vars{"RUNS": "1"}, "a node that would have had no incident has none"},
+		{"test-cluster-random", "cluster", vars{"COUNT": "6", "NOPROXY": "3", "CASES": "random-.*"}, "the guide Reclaim and evict: no bystander is worse off"},
+		{"test-e2e-node", "node", vars{"SETUPS": "crio", "SPECS": "KubeletSeparateDiskGC|Summary"}, "Kubernetes' own tests of two disks"},
+		{"test-guest-cgroup-v2", "guest", nil, "owners and evictions on cgroup v2"},
 	}
 }
 
@@ -69,6 +71,7 @@ type releaseCheck struct {
 	runner
 	dir    string
 	commit string
+	part   string // empty for the whole release check
 	mu     sync.Mutex
 	record []attempt // guarded by mu while checks run
 	// sameCode says of each commit in the record whether it differs from this one only in documents.
@@ -82,18 +85,24 @@ func code() []string {
 }
 
 // checkRelease runs each check that has no result for this code yet. One that ONLY names runs in any case.
+// With PART, only the checks of that part are run and judged.
 func (r runner) checkRelease(ctx context.Context, checks []check) error {
 	chosen, err := r.chooser()
 	if err != nil {
 		return err
 	}
-	c := releaseCheck{runner: r, dir: cmp.Or(r.getenv("RECORD"), "dist/release-check")}
-	if checks, err = r.withParts(checks); err != nil {
+	c := releaseCheck{runner: r, dir: cmp.Or(r.getenv("RECORD"), "dist/release-check"), part: r.getenv("PART")}
+	checks, err = checksOfPart(checks, c.part)
+	if err != nil {
+		return err
+	}
+	checks, err = r.expand(checks)
+	if err != nil {
 		return err
 	}
 	if r.dry {
 		for _, one := range checks {
-			fmt.Fprintln(r.out, one.command(), "#", one.covers)
+			fmt.Fprintf(r.out, "%s # part %s: %s\n", one.command(), one.part, one.covers)
 		}
 		return nil
 	}
@@ -111,8 +120,32 @@ func (r runner) checkRelease(ctx context.Context, checks []check) error {
 	return errors.Join(err, os.WriteFile(filepath.Join(c.dir, "summary.txt"), summary.Bytes(), 0o644))
 }
 
-// withParts replaces a row that has parts by those, so that a stop loses only one of them.
-func (r runner) withParts(checks []check) (all []check, _ error) {
+// partNames returns the name of each part once, in the order of the checks.
+func partNames(checks []check) []string {
+	var names []string
+	for _, c := range checks {
+		if !slices.Contains(names, c.part) {
+			names = append(names, c.part)
+		}
+	}
+	return names
+}
+
+// checksOfPart returns the checks of the named part, or all checks if the name is empty.
+func checksOfPart(checks []check, name string) ([]check, error) {
+	if name == "" {
+		return checks, nil
+	}
+	names := partNames(checks)
+	if !slices.Contains(names, name) {
+		return nil, fmt.Errorf("the release check has no part %q: set PART to one of %s", name, strings.Join(names, ", "))
+	}
+	inAnotherPart := func(c check) bool { return c.part != name }
+	return slices.DeleteFunc(slices.Clone(checks), inAnotherPart), nil
+}
+
+// expand replaces a row that runs other rows by those rows, so that a stop loses only one of them.
+func (r runner) expand(checks []check) (all []check, _ error) {
 	for _, c := range checks {
 		w, err := r.find(c.row)
 		if err != nil {
@@ -121,8 +154,8 @@ func (r runner) withParts(checks []check) (all []check, _ error) {
 		if len(w.parts) == 0 {
 			all = append(all, c)
 		}
-		for _, part := range w.parts {
-			all = append(all, check{part, c.vars, c.covers})
+		for _, name := range w.parts {
+			all = append(all, check{name, c.part, c.vars, c.covers})
 		}
 	}
 	return all, nil
@@ -243,7 +276,11 @@ func (c *releaseCheck) run(ctx context.Context, one check, w row) error {
 
 // summarize writes a line for each check, and fails unless all have passed with this code at their first attempt.
 func (c *releaseCheck) summarize(w io.Writer, checks []check) error {
-	fmt.Fprintf(w, "\n== release check of %s\n", c.commit)
+	title := "release check of " + c.commit
+	if c.part != "" {
+		title += ", only the part " + c.part
+	}
+	fmt.Fprintf(w, "\n== %s\n", title)
 	out := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	passed, total := 0, time.Duration(0)
 	for _, one := range checks {

@@ -25,7 +25,7 @@ func TestReleaseCheck(t *testing.T) {
 	}
 	sh("git init -q; echo /dist >.gitignore; mkdir docs; commit")
 	for _, tc := range []struct {
-		name, before, only string
+		name, before, only, part string
 		// In these rows the check is interrupted, fails, or has its code changed.
 		stop, fail, change string
 		ran, says          string
@@ -40,6 +40,13 @@ func TestReleaseCheck(t *testing.T) {
 		{name: "the code changes meanwhile", change: "a", ran: "a", says: "does not count"},
 		{name: "all pass", ran: "a b c", says: "3 of 3", green: true},
 		{name: "documents change", before: "echo text >docs/page.md; commit", says: "3 of 3", green: true},
+		{name: "a part is green without the others", before: "echo again >>code.go; commit", part: "second", ran: "c", says: "1 of 1", green: true},
+		{name: "the whole is not", only: "c", ran: "c", says: "1 of 3"},
+		{name: "a part is red for its own failure", part: "first", fail: "a", ran: "a b", says: "only the part first a FAILED"},
+		{name: "and not for that of another part", part: "second", says: "1 of 1", green: true},
+		{name: "ONLY does not make a part smaller", before: "echo fix >>code.go; commit", part: "first", only: "b", ran: "b", says: "1 of 2"},
+		{name: "an unknown part", part: "third", says: `no part "third": set PART to one of first, second`},
+		{name: "the parts add up to the whole", ran: "a c", says: "3 of 3", green: true},
 	} {
 		sh(tc.before)
 		ctx, stop := context.WithCancel(t.Context())
@@ -62,8 +69,9 @@ func TestReleaseCheck(t *testing.T) {
 				return nil
 			})}})
 		}
-		r := runner{table: table, out: &out, errs: io.Discard, getenv: func(name string) string { return map[string]string{"ONLY": tc.only, "RUNS": "1"}[name] }}
-		err := r.checkRelease(ctx, []check{{row: "both"}, {row: "c", vars: map[string]string{"RUNS": "2"}}})
+		env := map[string]string{"ONLY": tc.only, "PART": tc.part, "RUNS": "1"}
+		r := runner{table: table, out: &out, errs: io.Discard, getenv: func(name string) string { return env[name] }}
+		err := r.checkRelease(ctx, []check{{row: "both", part: "first"}, {row: "c", part: "second", vars: map[string]string{"RUNS": "2"}}})
 		stop()
 		_, summary, _ := strings.Cut(out.String(), "== release check")
 		if said := strings.Join(strings.Fields(fmt.Sprintln(summary, err)), " "); strings.Join(ran, " ") != tc.ran || !strings.Contains(said, tc.says) || (err == nil) != tc.green {
