@@ -7,7 +7,7 @@ import (
 )
 
 // Release is the version that this source is, or is on the way to. The Makefile reads this line, and deploy/Chart.yaml repeats it.
-const Release = "0.1.0"
+const Release = "0.2.0"
 
 // Current is [Release], followed by + and the commit if Go has recorded one that has no tag.
 func Current() string {
