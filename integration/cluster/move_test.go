@@ -187,11 +187,11 @@ func (n lifeNode) killInstalls(used, unused string) {
 	n.sh("test $(stat -c %d /var/lib/containerd/io.containerd.content.v1.content) = $(stat -c %d /disks/a)")
 }
 
-// moveReleased begins with a node that the last release has split.
+// moveReleased begins with a node that release adbd1ce5 has split. That release puts only the layers on the second disk,
+// and leaves containerd's other files in its root.
 func (n lifeNode) moveReleased(ref string) {
 	must(n.t, n.Join(n.t.Context()))
-	releases := bin.Releases()
-	old, err := bin.Release(n.t.Context(), n.t.Output(), releases[len(releases)-1])
+	old, err := bin.Release(n.t.Context(), n.t.Output(), "adbd1ce5")
 	must(n.t, err)
 	images, containers, mode := secondDisk, "/var/lib/cleave-containers", "crio"
 	if n.form == layersApart {
