@@ -186,10 +186,11 @@ func TestContainersRequestWhatTheyMayUse(t *testing.T) {
 	}
 }
 
-// With --reuse-values the defaults of the older chart apply, and the keys that it lacks are missing.
-func TestValuesOfARelease(t *testing.T) {
-	t.Parallel()
-	old, errOld := os.ReadFile("testdata/values-adbd1ce5.yaml")
+// reusedValues returns the values of an upgrade with --reuse-values: the defaults of a release's chart apply, and the keys
+// that it lacks are missing.
+func reusedValues(t *testing.T, file string) string {
+	t.Helper()
+	old, errOld := os.ReadFile(file)
 	now, errNow := os.ReadFile("../../deploy/values.yaml")
 	var had, has map[string]any
 	if err := errors.Join(errOld, errNow, yaml.Unmarshal(old, &had), yaml.Unmarshal(now, &has)); err != nil {
@@ -200,8 +201,33 @@ func TestValuesOfARelease(t *testing.T) {
 			old = fmt.Appendf(old, "%s: null\n", key)
 		}
 	}
+	return string(old)
+}
+
+func TestValuesOfEachRelease(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("testdata/values-*.yaml")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("the values of releases are %q: %v", files, err)
+	}
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			t.Parallel()
+			for _, form := range []string{"--set=proxy=true", "--set=proxy=false"} {
+				if _, pod := rendered(t, reusedValues(t, file), form); len(pod.Containers) == 0 {
+					t.Errorf("with %s the chart has no pod", form)
+				}
+			}
+		})
+	}
+}
+
+// The chart of release adbd1ce5 has no PodMonitor, no priority class and other memory limits.
+func TestValuesOfARelease(t *testing.T) {
+	t.Parallel()
+	old := reusedValues(t, "testdata/values-adbd1ce5.yaml")
 	for set, monitor := range map[string]string{"podMonitor: null": "ServiceMonitor", "podMonitor: {enabled: true, interval: null, labels: null}": "PodMonitor"} {
-		objects, pod := rendered(t, strings.Replace(string(old), "podMonitor: null", set, 1), "--set=proxy=false,serviceMonitor.enabled=true")
+		objects, pod := rendered(t, strings.Replace(old, "podMonitor: null", set, 1), "--set=proxy=false,serviceMonitor.enabled=true")
 		if got := memory(t, pod); got != "192Mi 128Mi" || pod.PriorityClassName != "cleave-disks" || objects["PriorityClass"] == nil {
 			t.Errorf("%s: the pod has %s and the class %s", set, got, pod.PriorityClassName)
 		}

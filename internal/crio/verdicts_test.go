@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/released"
 )
 
 // shown is one look at a summary, some time after the last.
@@ -127,4 +128,16 @@ func TestAVerdictThatIsNotSavedIsNotPromised(t *testing.T) {
 	if p := k.Status().Problems; len(p) != 1 || strings.Contains(p[0], "next start") {
 		t.Errorf("problems %q", p)
 	}
+}
+
+// TestReleasedVerdicts: a verdict of a release still holds, and releases can read today's.
+func TestReleasedVerdicts(t *testing.T) {
+	t.Parallel()
+	released.Stored(t, VerdictsFile, verdictsRecord{})
+	released.File(t, VerdictsFile, func(t *testing.T, path string) {
+		wrong, err := verdicts(path).against(t.Context(), later)
+		if err != nil || wrong == "" {
+			t.Errorf("the verdict against kubelet %s is %q, %v", later.Version, wrong, err)
+		}
+	})
 }

@@ -26,6 +26,7 @@ func Releases() []string {
 		"2ed99e8",
 		"bef757a6",
 		"adbd1ce5",
+		"755502f6", // 0.1.0
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/internal/assessment/sizing"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 	"github.com/cleave-cri/cleave/released"
 )
 
@@ -171,6 +172,26 @@ func TestSuggestions(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestReleasedDetails: the details that a release has saved can be read, and releases can read today's.
+func TestReleasedDetails(t *testing.T) {
+	t.Parallel()
+	released.Stored(t, DetailFile, map[string]detail{})
+	released.File(t, DetailFile, func(t *testing.T, path string) {
+		var details map[string]detail
+		file, note, err := statefile.RestoreSlots(path, detailSlotBytes, version, &details)
+		if err != nil || note != "" {
+			t.Fatalf("%v: %s", err, note)
+		}
+		if err := file.Close(); err != nil {
+			t.Error(err)
+		}
+		cache := details["Pod default/cache"]
+		if cache.EmptyDirs["scratch"] < 8*mib || cache.Observed == 0 || len(cache.Recent) != 1 {
+			t.Errorf("the pod that wrote 8 MiB to its emptyDir has %+v", cache)
+		}
+	})
 }
 
 // TestReleased: files of earlier releases can be read, and they can read today's.
