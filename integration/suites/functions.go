@@ -81,15 +81,17 @@ func guestPackages(ctx context.Context, j *job) error {
 		return err
 	}
 	first, last := "dist/released", releases[strings.LastIndex(releases, "\n")+1:]
+	firstVersion := "$(RELEASE)" // the release's own Makefile expands it
 	if err := unpack(ctx, j, last, first); err != nil {
 		fmt.Fprintf(j.errs, "%v\nwithout history all packages are of this checkout\n", err)
 		first = "."
+		firstVersion = "0.0.0"
 	}
 	if err := j.each(ctx, "rm -rf dist/guest", "mkdir -p dist/guest"); err != nil {
 		return err
 	}
 	// The first two have the package versions that they are released with.
-	versions := []string{"VERSION=guest-1 PACKAGE_VERSION=0.0.0~" + last, "", "VERSION=guest-3 PACKAGE_VERSION=999"}
+	versions := []string{"VERSION=guest-1 PACKAGE_VERSION=" + firstVersion, "", "VERSION=guest-3 PACKAGE_VERSION=999"}
 	for i, from := range []string{first, ".", "."} {
 		if err := j.each(ctx,
 			fmt.Sprintf("make -s -C %s packages ARCHITECTURES=%s KINDS=deb %s", from, runtime.GOARCH, versions[i]),
