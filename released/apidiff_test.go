@@ -62,6 +62,46 @@ func ofOtherTypes(forwarder, changes string) string {
 	}), "")
 }
 
+// ofAliasedNames picks the changes of a target whose subject a forwarding package declares as an alias. source is the code of that package.
+func ofAliasedNames(source, target, changes string) string {
+	var picked strings.Builder
+	for change := range strings.Lines(changes) {
+		name := regexp.MustCompile(`\w+`).FindString(change)
+		alias := regexp.MustCompile(`(?m)= ` + filepath.Base(target) + `\.` + name + `$`)
+		if alias.MatchString(source) {
+			picked.WriteString(change)
+		}
+	}
+	return picked.String()
+}
+
+// sourceOf returns the code of the package in dir.
+func sourceOf(t *testing.T, dir string) string {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var source strings.Builder
+	for _, name := range names {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		source.Write(text)
+	}
+	return source.String()
+}
+
+func TestOfAliasedNames(t *testing.T) {
+	t.Parallel()
+	const source = "type (\n\tPage = a.Page\n\tTile = b.Tile\n)\n"
+	const shown = "- Page.Title: removed\n- (*Page).Write: removed\n- Page: old is comparable, new is not\n"
+	if got := ofAliasedNames(source, "internal/a", shown+"- Tile: removed\n- Pag.Name: removed\n"); got != shown {
+		t.Errorf("got:\n%s", got)
+	}
+}
+
 func TestBehindAliases(t *testing.T) {
 	t.Parallel()
 	const forwarder = "- Page: changed from Page to " + module + "internal/a.Page\n- Tile: changed from Tile to " + module + "internal/b.Tile\n"
@@ -144,6 +184,13 @@ func TestAPIDiff(t *testing.T) {
 							found = apidiff(t, "..", "-allow-internal", "-incompatible", aliased, module+target)
 						}
 						changes += behindAliases(forwarder, target, found)
+						// If the release forwards to this target too, apidiff sees no change of the aliases: compare the target with itself.
+						if _, err := os.Stat(filepath.Join(sources, target)); err == nil {
+							targetAPI := filepath.Join(t.TempDir(), "api")
+							apidiff(t, sources, "-allow-internal", "-w", targetAPI, module+target)
+							found = apidiff(t, "..", "-allow-internal", "-incompatible", targetAPI, module+target)
+							changes += ofAliasedNames(sourceOf(t, filepath.Join(sources, path)), target, found)
+						}
 					}
 					for change := range strings.Lines(changes) {
 						if change = strings.TrimSpace(change); number.MatchString(change) || onlyMoved(path, change) {
