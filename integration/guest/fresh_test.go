@@ -172,7 +172,7 @@ func prepareMachine(t *testing.T, run *cleanup.Run, system guest.System) freshMa
 	return m
 }
 
-// programs is the folder with the programs that are built for the guest.
+// programs is the folder with the programs that are built for the guest, and with its results.
 func (m freshMachine) programs() string { return filepath.Join(m.checkout, "dist", "fresh") }
 
 // here runs a script in the checkout on this machine.
@@ -206,10 +206,13 @@ func (m freshMachine) boot(t *testing.T, within string, steps []step) {
 	chosen := regexp.MustCompile(cmp.Or(os.Getenv(partsEnv), "."))
 	steps = slices.DeleteFunc(steps, func(s step) bool { return !chosen.MatchString(s.name) })
 	files := map[string]guest.File{"profile": {Content: []byte(m.profile())}}
-	command := "cat /sys/fs/cgroup/cgroup.subtree_control >out/controllers\n"
+	// In a share, so that they can be read while the guest runs, and afterwards.
+	results := filepath.Join(m.programs(), t.Name())
+	m.here(t, fmt.Sprintf("rm -rf %s; mkdir -p %[1]s", shell.Quote(results)))
+	command := "cp /sys/fs/cgroup/cgroup.subtree_control " + shell.Quote(results) + "\n"
 	for _, s := range steps {
 		files[s.name+".sh"] = guest.File{Content: []byte(s.script)}
-		command += fmt.Sprintf("%s '. /guest/profile; step %s %s'\n", guest.Login, within, s.name)
+		command += guest.Login + " " + shell.Quote(fmt.Sprintf(". /guest/profile; step %s %s %s", within, s.name, shell.Quote(results))) + "\n"
 	}
 	r, err := guest.Run(t.Context(), m.run, guest.Options{
 		System: m.system, Shares: m.shares, Files: files, Command: command, MemoryMiB: 8192, Limit: 90 * time.Minute,
@@ -217,11 +220,11 @@ func (m freshMachine) boot(t *testing.T, within string, steps []step) {
 	t.Logf("the guest with Linux %s lived %s and said:\n%s", m.system.Version, r.Took.Round(time.Second), r.Said)
 	check(t, err)
 	result := func(file string) string {
-		text, err := os.ReadFile(filepath.Join(r.Output, file))
+		text, err := os.ReadFile(filepath.Join(results, file))
 		check(t, err)
 		return string(text)
 	}
-	if controllers := result("controllers"); strings.Contains(controllers, "cpuset") {
+	if controllers := result("cgroup.subtree_control"); strings.Contains(controllers, "cpuset") {
 		t.Errorf("the guest is not as after a fresh boot: its root cgroup has %s", controllers)
 	}
 	for _, s := range steps {

@@ -52,6 +52,7 @@ func releaseChecks() []check {
 		{"test-cluster-apps", "cluster", vars{"RUNS": "1"}, "a node that would have had no incident has none"},
 		{"test-cluster-random", "cluster", vars{"COUNT": "6", "NOPROXY": "3", "CASES": "random-.*"}, "the guide Reclaim and evict: no bystander is worse off"},
 		{"test-e2e-node", "node", vars{"SETUPS": "crio", "SPECS": "KubeletSeparateDiskGC|Summary"}, "Kubernetes' own tests of two disks"},
+		{"test-fresh-machine", "guest", nil, "the README's commands and an install, on Debian 13 and in a container"},
 		{"test-guest-cgroup-v2", "guest", nil, "owners and evictions on cgroup v2"},
 	}
 }

@@ -2,9 +2,9 @@
 PATH=$GOROOT/bin:$PATH
 cgroups=/sys/fs/cgroup
 
-# step WITHIN NAME runs /guest/NAME.sh by the function WITHIN, and records what came of it.
+# step WITHIN NAME FOLDER runs /guest/NAME.sh by the function WITHIN, and records what came of it in FOLDER.
 step() {
-	local out=/guest/out/$2
+	local out=$3/$2
 	remains >"$out.before"
 	grep -o '[a-z_]*' $cgroups/cgroup.subtree_control >"$out.controllers"
 	: >"$out.left"
