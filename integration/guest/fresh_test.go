@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/lab/cachedir"
@@ -79,11 +80,11 @@ func (m freshMachine) tests(t *testing.T) (steps []step) {
 func (m freshMachine) test(t *testing.T, pkg, test string) step {
 	t.Helper()
 	name := filepath.Base(pkg)
-	program := filepath.Join(m.programs(), name+".test")
-	m.here(t, fmt.Sprintf("go test -c -vet=off -ldflags=-w -o %s ./%s", shell.Quote(program), pkg))
+	binary := filepath.Join(m.programs(), name+".test")
+	m.here(t, fmt.Sprintf("go test -c -vet=off -ldflags=-w -o %s ./%s", shell.Quote(binary), pkg))
 	return step{
 		name:   name,
-		script: fmt.Sprintf("cd %s; %s -test.v -test.run '^%s$'", pkg, shell.Quote(program), test),
+		script: fmt.Sprintf("cd %s; %s -test.v -test.run '^%s$'", pkg, shell.Quote(binary), test),
 		says:   []string{`(?m)^--- PASS: ` + test + ` `},
 	}
 }
@@ -158,7 +159,14 @@ func prepareMachine(t *testing.T, run *cleanup.Run, system guest.System) freshMa
 		m.shares, m.env = append(m.shares, dir), append(m.env, name+"="+dir)
 	}
 	slices.Sort(m.shares) // a folder before those in it
-	m.here(t, "make build; go build -o /dev/null ./integration/suites ./integration/demo")
+	for _, setting := range m.env {
+		name, value, _ := strings.Cut(setting, "=")
+		t.Setenv(name, value)
+	}
+	// Linking takes minutes in the guest. `go run` keeps its program in Go's cache.
+	m.here(t, "make build suites; go run ./integration/demo -h 2>&1")
+	_, err = program.Build(t.Context(), m.programs(), false)
+	check(t, err)
 	var folders []string
 	for peer := range strings.Lines(m.here(t, "go run ./integration/toolchain get containerd ctr shim crictl kubelet kube-apiserver etcd")) {
 		folders = append(folders, filepath.Dir(peer))
@@ -179,7 +187,7 @@ func (m freshMachine) programs() string { return filepath.Join(m.checkout, "dist
 func (m freshMachine) here(t *testing.T, script string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
-	cmd.Dir, cmd.Env, cmd.Stderr = m.checkout, append(os.Environ(), m.env...), t.Output()
+	cmd.Dir, cmd.Stderr = m.checkout, t.Output()
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
