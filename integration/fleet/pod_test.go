@@ -66,6 +66,14 @@ func TestPod(t *testing.T) {
 		r.rolledOut(t)
 	})
 	t.Run("it answers", r.testAnswers)
+	t.Run("doctor on the node is silent", func(t *testing.T) {
+		for line := range strings.Lines(r.usual.sh(t, "/opt/cleave doctor")) {
+			ofThresholds := strings.Contains(line, "no eviction threshold for nodefs.available") // these nodes lack it on purpose
+			if strings.HasPrefix(line, "warn ") && !ofThresholds {
+				t.Errorf("doctor warns on a healthy node: %s", line)
+			}
+		}
+	})
 	t.Run("prune", func(t *testing.T) {
 		r.says(t, "images.test/pruned", "prune", "cos")
 		if plan := r.cos.sh(t, "/opt/cleave prune --verbose"); !strings.Contains(plan, "images.test/pruned") || strings.Contains(plan, "images.test/kept") {

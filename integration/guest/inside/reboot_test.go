@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -48,6 +49,7 @@ func TestAfterReboot(t *testing.T) {
 	}
 	first := crictlPod{container: staticPod(t, "first")} // in a new container
 	pid := first.pid(t)
+	doctorIsSilent(t)
 
 	t.Run("logs are deleted on a first boot", deletesLogs)
 	t.Run("install again", func(t *testing.T) {
@@ -115,10 +117,23 @@ func TestInstallBeforeReboot(t *testing.T) {
 	t.Log(run(t, "cleave", l.install...))
 	l.usesCleave(t)
 	staticPod(t, "first")
+	doctorIsSilent(t)
 	write(t, keptFiles, string(before))
 	// As on a new node, this folder is missing until the kubelet creates it.
 	write(t, "/etc/tmpfiles.d/first-boot.conf", "R! /var/log/pods\n")
 	write(t, earlierBoot, "")
+}
+
+// doctorIsSilent checks that doctor has no failure, and warns only of the thresholds that these nodes lack on purpose.
+func doctorIsSilent(t *testing.T) {
+	t.Helper()
+	said := run(t, "cleave", "doctor")
+	for line := range strings.Lines(said) {
+		ofThresholds := strings.Contains(line, "no eviction threshold for nodefs.available")
+		if strings.HasPrefix(line, "warn ") && !ofThresholds {
+			t.Errorf("doctor warns on a healthy node: %s", line)
+		}
+	}
 }
 
 // earlierBoot is a file that shows whether the folder of logs has survived the reboot.
