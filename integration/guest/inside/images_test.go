@@ -134,11 +134,3 @@ func (c crioNode) testWriterGoes(t *testing.T) {
 	})
 	c.stillRuns(t, innocent)
 }
-
-func doctorIsSilent(t *testing.T) {
-	t.Helper()
-	said := run(t, "cleave", "doctor")
-	if strings.Contains("\n"+said, "\nwarn ") {
-		t.Errorf("doctor warns on a healthy node:\n%s", said)
-	}
-}
