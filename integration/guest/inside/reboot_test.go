@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -49,7 +50,7 @@ func TestAfterReboot(t *testing.T) {
 	}
 	first := crictlPod{container: staticPod(t, "first")} // in a new container
 	pid := first.pid(t)
-	doctorIsSilent(t)
+	doctorIsSilent(t, noThreshold)
 
 	t.Run("logs are deleted on a first boot", deletesLogs)
 	t.Run("install again", func(t *testing.T) {
@@ -117,20 +118,22 @@ func TestInstallBeforeReboot(t *testing.T) {
 	t.Log(run(t, "cleave", l.install...))
 	l.usesCleave(t)
 	staticPod(t, "first")
-	doctorIsSilent(t)
+	doctorIsSilent(t, noThreshold)
 	write(t, keptFiles, string(before))
 	// As on a new node, this folder is missing until the kubelet creates it.
 	write(t, "/etc/tmpfiles.d/first-boot.conf", "R! /var/log/pods\n")
 	write(t, earlierBoot, "")
 }
 
-// doctorIsSilent checks that doctor has no failure, and warns only of the thresholds that these nodes lack on purpose.
-func doctorIsSilent(t *testing.T) {
+// noThreshold is what doctor says of a node with [guestnode.NoByteThreshold].
+const noThreshold = "no eviction threshold for nodefs.available"
+
+// doctorIsSilent checks that doctor has no failure, and no warning but those with an expected text.
+func doctorIsSilent(t *testing.T, expected ...string) {
 	t.Helper()
-	said := run(t, "cleave", "doctor")
-	for line := range strings.Lines(said) {
-		ofThresholds := strings.Contains(line, "no eviction threshold for nodefs.available")
-		if strings.HasPrefix(line, "warn ") && !ofThresholds {
+	for line := range strings.Lines(run(t, "cleave", "doctor")) {
+		isExpected := slices.ContainsFunc(expected, func(text string) bool { return strings.Contains(line, text) })
+		if strings.HasPrefix(line, "warn ") && !isExpected {
 			t.Errorf("doctor warns on a healthy node: %s", line)
 		}
 	}
