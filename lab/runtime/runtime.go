@@ -231,10 +231,10 @@ func (c *Containerd) Start(ctx context.Context) error {
 	cmd.Dir = c.o.Dir
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(c.o.Shim)+":"+os.Getenv("PATH"), "TMPDIR="+filepath.Join(c.o.Dir, "tmp"))
+	cmd.Env = append(append(cmd.Env, c.o.Env...), sweep.MarkEnv+"="+c.o.Dir)
 	// containerd would prefer a login's runtime folder to TMPDIR. That folder goes at logout, and is not in a
 	// /run of the lab's own.
 	cmd.Env = append(cmd.Env, "XDG_RUNTIME_DIR=")
-	cmd.Env = append(append(cmd.Env, c.o.Env...), sweep.MarkEnv+"="+c.o.Dir)
 	// A process group of its own: Ctrl-C in a terminal is for the program that runs the lab, and
 	// that program decides what ends first.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
