@@ -3,9 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
-	"github.com/cleave-cri/cleave/lab/wait"
 	"path/filepath"
 	"time"
+
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (

@@ -19,11 +19,12 @@ import (
 	"os"
 	"time"
 
-	"github.com/cleave-cri/cleave/lab/wait"
 	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // callLimit limits one call.
