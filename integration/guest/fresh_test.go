@@ -60,7 +60,7 @@ func packageTests() [][2]string {
 		{"integration/options", "TestImportedImageIsPinnedWithinMinimumReclaim"},
 		{"integration/lab", "TestUpWithAKubelet"},
 		{"integration", "TestCrioPartsBeforeContainerd"},
-		{"integration/status", "TestWithoutDaemon"},
+		{"integration/status", "TestNestedContainers"},
 		{"integration/reclaim", "TestDeadPodsAndTheirLogs"},
 		{"integration/upgrade", "TestUpgrade"},
 		{"integration/demo", "TestKeepAndDown"},
