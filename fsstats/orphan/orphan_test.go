@@ -336,13 +336,16 @@ func TestOnOverlay(t *testing.T) {
 	for _, name := range []string{"upper", "work", "merged"} {
 		must(t, os.Mkdir(in(name), 0o755))
 	}
-	// All programs of this machine are available in it.
+	// The machine's libraries are in it. This program may not be: it can be on another filesystem, such as a /tmp in memory.
 	must(t, unix.Mount("overlay", in("merged"), "overlay", 0, fmt.Sprintf("lowerdir=/,upperdir=%s,workdir=%s", in("upper"), in("work"))))
 	t.Cleanup(func() { must(t, unix.Unmount(in("merged"), unix.MNT_DETACH)) })
 	allocate(t, in("merged", "written"), 3<<20)
 	self, err := os.Executable()
 	must(t, err)
-	cmd := exec.Command(self, "hold", "open", "/written")
+	program, err := os.ReadFile(self)
+	must(t, err)
+	need.Program(t, in("merged", "holder"), program)
+	cmd := exec.Command("/holder", "hold", "open", "/written")
 	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Chroot: in("merged"), Cloneflags: syscall.CLONE_NEWNS}
 	stdin, err := cmd.StdinPipe()
 	must(t, err)

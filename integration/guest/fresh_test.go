@@ -167,6 +167,8 @@ func prepareMachine(t *testing.T, run *cleanup.Run, system guest.System) freshMa
 	m.here(t, "make build suites; go run ./integration/demo -h 2>&1")
 	_, err = program.Build(t.Context(), m.programs(), false)
 	check(t, err)
+	cleave.Path(t)
+	inside.Path(t)
 	var folders []string
 	for peer := range strings.Lines(m.here(t, "go run ./integration/toolchain get containerd ctr shim crictl kubelet kube-apiserver etcd")) {
 		folders = append(folders, filepath.Dir(peer))

@@ -96,8 +96,8 @@ func Run(m *testing.M, programs ...*Program) int {
 	return status
 }
 
-// folder holds the programs of a package. It is a lab run, so it is removed however the tests end. It
-// is made at its first use: test programs also run as stand-ins for others, such as the kubelet.
+// folder holds the programs of a package, unless there is a shared one. It is a lab run, so it is removed
+// however the tests end. It is made at its first use: test programs also run as stand-ins for others, such as the kubelet.
 type folder struct {
 	once sync.Once
 	run  *cleanup.Run
@@ -105,6 +105,9 @@ type folder struct {
 }
 
 func (f *folder) path(ctx context.Context) (string, error) {
+	if shared := os.Getenv(sharedEnv); shared != "" {
+		return shared, os.MkdirAll(shared, 0o755)
+	}
 	f.once.Do(func() {
 		var o cleanup.Options
 		if user := os.Geteuid(); user != 0 { // the usual base may be root's

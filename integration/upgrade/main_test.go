@@ -4,12 +4,8 @@
 package upgrade
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"runtime"
 	"testing"
 
@@ -28,16 +24,8 @@ func TestMain(m *testing.M) {
 	os.Exit(program.Run(m, cleave))
 }
 
-// cleave is this checkout's program, built like the releases.
-var cleave = program.New(func(ctx context.Context, dir string) (string, error) {
-	path := filepath.Join(dir, "cleave")
-	cmd := exec.CommandContext(ctx, "go", "build", "-ldflags", "-s -w -X main.version=checkout", "-o", path, "github.com/cleave-cri/cleave/cmd/cleave")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build cleave: %w\n%s", err, out)
-	}
-	return path, nil
-})
+// cleave is this checkout's program, static like the releases.
+var cleave = program.Cleave(false)
 
 // historyEnv makes a missing history a failure. CI sets it; with a shallow clone or a tarball these
 // tests are skipped.

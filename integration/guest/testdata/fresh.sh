@@ -34,15 +34,14 @@ on_host() {
 # mounts, all of its processes are in its root cgroup, and /tmp is a volume on a disk. Its runtime gives
 # it all controllers, or those in $controllers.
 in_container() {
-	local runtime=$cgroups/runtime volume status
+	local - runtime=$cgroups/runtime volume status
+	set +e
 	volume=$(mktemp -d /var/tmp/volume.XXXXXX)
 	mkdir -p $runtime/container
 	echo +cpuset +cpu +io +memory +hugetlb +pids >$cgroups/cgroup.subtree_control
 	echo "${controllers:-+cpuset +cpu +io +memory +hugetlb +pids}" >$runtime/cgroup.subtree_control
-	(
-		echo 0 >$runtime/container/cgroup.procs
-		exec unshare --cgroup --mount --pid --fork --mount-proc bash -c '. /guest/profile; container_init "$@"' init "$volume" "$1"
-	)
+	unshare --mount --pid --fork --mount-proc sh -c 'echo 0 >"$0/cgroup.procs" && exec unshare --cgroup "$@"' $runtime/container \
+		bash -c '. /guest/profile; container_init "$@"' init "$volume" "$1"
 	status=$?
 	{
 		find $runtime/container -mindepth 1 -type d
