@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
@@ -94,6 +95,9 @@ func (c crioNode) runIdle(t *testing.T, name string) {
 	c.wait(t, name, "run", kube.Runs)
 }
 
+// writerRests is longer than the kubelet's figures can be old. After a shorter rest cleave would evict in the kubelet's place.
+const writerRests = 100 * time.Second
+
 // testWriterGoes fills the root disk in two steps, so that the kubelet has measured the writer when the
 // disk crosses its default threshold of 10 %.
 func (c crioNode) testWriterGoes(t *testing.T) {
@@ -117,6 +121,7 @@ func (c crioNode) testWriterGoes(t *testing.T) {
 		}
 		return kube.EqualsDisk(s.Node.Runtime.ImageFs, imagesDisk)
 	})
+	<-time.After(writerRests)
 	if _, err := c.plane.Exec(t.Context(), writer, "fallocate", "-l", fmt.Sprint(8*percent), "/g"); err != nil {
 		t.Fatal(err)
 	}
