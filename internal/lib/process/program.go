@@ -21,7 +21,7 @@ type Program struct {
 	Name string
 	// Args is the program's own command line, without the part of a loader or an emulator.
 	Args []string
-	// Link is the name under which the executable was started, if that is another one, such as a symlink's.
+	// Link is the name under which the executable was started, if that is another one: a symlink's or a wrapper's.
 	Link string
 
 	// executable is the path in the proc filesystem that opens the executable.
@@ -81,11 +81,19 @@ func Identify(proc string, pid int, argv []string) Program {
 	// The kernel names a process after the file that was started. For a script that is the script, and argv[0] is
 	// the interpreter, so a wrapper script is not taken for the program whose name it has.
 	short := kernelName(folder)
-	if short == called[:min(len(called), kernelNameBytes)] {
+	startedByLink := short == called[:min(len(called), kernelNameBytes)]
+	if startedByLink || hasWord(file, called) {
 		p.Link = called
 	}
 	p.Name = withoutSuffix(cmp.Or(file, p.Link, short))
 	return p
+}
+
+// hasWord reports whether a file's name has a word between dots, dashes or underscores. A wrapper keeps the program
+// under such a name, as .kubelet-wrapped, and starts it under the usual one.
+func hasWord(file, word string) bool {
+	separated := strings.NewReplacer(".", "-", "_", "-")
+	return word != "" && strings.Contains("-"+separated.Replace(file)+"-", "-"+separated.Replace(word)+"-")
 }
 
 // partsOfK3s are the other programs in the executable of k3s, which chooses one by argv[0].

@@ -40,6 +40,8 @@ func TestIdentify(t *testing.T) {
 		{name: "another program with the same beginning", exe: "/bin/kubelet-exporter", comm: "kubelet-exporte", argv: "kubelet-exporter", is: "kubelet-exporter", isNot: "kubelet"},
 		{name: "a wrapper script", exe: "/usr/bin/bash", comm: "kubelet", argv: "/bin/bash,/usr/bin/kubelet", is: "bash", isNot: "kubelet"},
 		{name: "behind a wrapper script", exe: "/usr/bin/kubelet.real", comm: "kubelet.real", argv: "kubelet", is: "kubelet"},
+		{name: "behind a wrapper that hides it", exe: "/store/bin/.kubelet-wrapped", comm: ".kubelet-wrappe", argv: "/store/bin/kubelet,-v=2", is: "kubelet"},
+		{name: "a name that only contains it", exe: "/bin/mykubelets", comm: "mykubelets", argv: "kubelet", is: "mykubelets", isNot: "kubelet"},
 		{name: "a long name without root", comm: "containerd-shim", argv: "/bin/containerd-shim-runc-v2,-id,a", is: "containerd-shim-runc-v2", isNot: "containerd"},
 		{name: "k3s with its title", exe: k3s, comm: "k3s-server", argv: "/usr/local/bin/k3s server", is: "k3s", isNot: "containerd"},
 		{name: "the containerd inside k3s", exe: k3s, comm: "containerd", argv: "containerd ", is: "containerd", isNot: "k3s"},
