@@ -82,15 +82,15 @@ func (h Hierarchy) Own() (string, error) {
 	}
 	for _, g := range groups {
 		if h.Has(strings.Join(g.Controllers, ",")) {
-			return h.folderOf(g.Path), nil
+			return h.FolderOf(g.Path), nil
 		}
 	}
 	return h.Mountpoint, nil
 }
 
-// folderOf returns the folder of a cgroup that /proc/PID/cgroup names. A container without a cgroup
+// FolderOf returns the folder of a cgroup that /proc/PID/cgroup names. A container without a cgroup
 // namespace reads the host's paths there, but has only its own cgroup mounted.
-func (h Hierarchy) folderOf(path string) string {
+func (h Hierarchy) FolderOf(path string) string {
 	if below, ok := strings.CutPrefix(path+"/", h.Root+"/"); ok {
 		path = below
 	}

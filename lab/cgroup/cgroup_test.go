@@ -59,7 +59,7 @@ func TestFolderOfACgroup(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			h := cgroup.V1(tc.root, "memory")
-			if got := cgroup.FolderOf(h, tc.path); got != h.Mountpoint+tc.want {
+			if got := h.FolderOf(tc.path); got != h.Mountpoint+tc.want {
 				t.Errorf("got %s, want %s", got, h.Mountpoint+tc.want)
 			}
 		})
@@ -126,6 +126,30 @@ func TestAContainersRootStaysOpenForAnotherCgroup(t *testing.T) {
 	must(t, cgroup.CloseRoot(t.Context(), root))
 	if diff := cmp.Diff(opened, stateOf(t, root)); diff != "" {
 		t.Errorf("-before +after:\n%s", diff)
+	}
+}
+
+func TestOnlyTheLabsDefaultParentIsRemoved(t *testing.T) {
+	t.Parallel()
+	for name, machineHasOne := range map[string]bool{"the lab's": false, "the machine's": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			run := need.Lab(t)
+			all, err := cgroup.Hierarchies()
+			must(t, err)
+			for _, h := range all {
+				h.Mountpoint = filepath.Join(h.Mountpoint, run.Cgroup())
+				parent := filepath.Join(h.Mountpoint, "k8s.io")
+				if machineHasOne {
+					must(t, h.Make(parent))
+				}
+				must(t, cgroup.MakeDefaultParent(h))
+				cgroup.RemoveDefaultParent(h)
+				if _, err := os.Stat(parent); (err == nil) != machineHasOne {
+					t.Errorf("%s afterwards: %v", parent, err)
+				}
+			}
+		})
 	}
 }
 

@@ -4,7 +4,9 @@ var (
 	OpenRoot  = openRoot
 	CloseRoot = closeRoot
 	Check     = check
-	FolderOf  = Hierarchy.folderOf
+
+	MakeDefaultParent   = Hierarchy.makeDefaultParent
+	RemoveDefaultParent = Hierarchy.removeDefaultParent
 )
 
 // V1 is a hierarchy of version 1 with these controllers.

@@ -18,8 +18,10 @@ const (
 	// Prefix begins the name of each cgroup that the lab makes below the root of a hierarchy.
 	Prefix = "cleave-lab-"
 	// defaultParent is where containerd puts the containers of a pod that names no parent, as those of
-	// critest do. containerd makes it when it needs it, and never removes it.
+	// critest do. containerd would make it and never remove it, so the lab makes it first.
 	defaultParent = "k8s.io"
+	// madeByLab marks a default parent that the machine did not have.
+	madeByLab = fs.ModeSticky
 )
 
 // required are the controllers without which runc starts no pod, or the kubelet does not start.
@@ -52,17 +54,39 @@ func Prepare(ctx context.Context, name string) error {
 }
 
 func (h Hierarchy) prepare(ctx context.Context, dir string) error {
-	if !h.Unified() {
-		return h.Make(dir)
-	}
-	if err := openRoot(ctx, h.Mountpoint); err != nil {
-		return err
+	if h.Unified() {
+		if err := openRoot(ctx, h.Mountpoint); err != nil {
+			return err
+		}
 	}
 	if err := h.Make(dir); err != nil {
 		return err
 	}
+	if err := h.makeDefaultParent(); err != nil || !h.Unified() {
+		return err
+	}
 	// This also keeps them: systemd switches off those that no unit uses, which the kernel now refuses.
 	return delegate(dir)
+}
+
+func (h Hierarchy) makeDefaultParent() error {
+	dir := filepath.Join(h.Mountpoint, defaultParent)
+	err := os.Mkdir(dir, madeByLab|0o755)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return h.Make(dir)
+}
+
+// removeDefaultParent removes it if the lab has made it, and it is empty.
+func (h Hierarchy) removeDefaultParent() {
+	dir := filepath.Join(h.Mountpoint, defaultParent)
+	if info, err := os.Stat(dir); err == nil && info.Mode()&madeByLab != 0 {
+		_ = syscall.Rmdir(dir) //nolint:errcheck // another containerd uses it by now
+	}
 }
 
 // check says why these hierarchies can't have pods, if they can't.
@@ -102,7 +126,7 @@ func Restore(ctx context.Context) error {
 			if slices.ContainsFunc(Children(h.Mountpoint), isLabs) {
 				continue
 			}
-			_ = syscall.Rmdir(filepath.Join(h.Mountpoint, defaultParent)) //nolint:errcheck // it is not there, or it is in use
+			h.removeDefaultParent()
 			if h.Unified() {
 				err = errors.Join(err, closeRoot(ctx, h.Mountpoint))
 			}

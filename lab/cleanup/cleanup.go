@@ -130,17 +130,7 @@ func StartRun(ctx context.Context, o Options) (*Run, error) {
 	if err := errors.Join(err, baseLock.Close()); err != nil {
 		return nil, err
 	}
-	for _, s := range stale {
-		err := errors.Join(clean(ctx, s.dir), s.lock.Close())
-		if o.Log == nil {
-			continue
-		}
-		if err != nil {
-			fmt.Fprintf(o.Log, "lab: remove leftovers of an earlier run in %s: %v; the next run tries again\n", s.dir, err)
-		} else {
-			fmt.Fprintf(o.Log, "lab: removed leftovers of an earlier run in %s\n", s.dir)
-		}
-	}
+	o.cleanStale(ctx, stale)
 	if err := run.startCleanup(ctx); err != nil {
 		cleaned := clean(context.WithoutCancel(ctx), run.dir)
 		return nil, errors.Join(err, cleaned, run.lock.Close())
@@ -152,6 +142,36 @@ func StartRun(ctx context.Context, o Options) (*Run, error) {
 		return nil, errors.Join(err, run.Close(context.WithoutCancel(ctx)))
 	}
 	return run, nil
+}
+
+// RemoveStale cleans up after dead runs, as the start of a run does.
+func RemoveStale(ctx context.Context, o Options) error {
+	base, err := o.base()
+	if err != nil {
+		return err
+	}
+	baseLock, err := flock.Take(ctx, filepath.Join(base, lockFile), nil)
+	if err != nil {
+		return err
+	}
+	stale, err := claimStale(base)
+	err = errors.Join(err, baseLock.Close())
+	o.cleanStale(ctx, stale)
+	return errors.Join(err, sweep.Shared(ctx, ""))
+}
+
+func (o Options) cleanStale(ctx context.Context, stale []claim) {
+	for _, s := range stale {
+		err := errors.Join(clean(ctx, s.dir), s.lock.Close())
+		if o.Log == nil {
+			continue
+		}
+		if err != nil {
+			fmt.Fprintf(o.Log, "lab: remove leftovers of an earlier run in %s: %v; the next run tries again\n", s.dir, err)
+		} else {
+			fmt.Fprintf(o.Log, "lab: removed leftovers of an earlier run in %s\n", s.dir)
+		}
+	}
 }
 
 func makeRun(ctx context.Context, base string) (*Run, error) {
@@ -342,7 +362,7 @@ func clean(ctx context.Context, dir string) error {
 	if err := sweep.All(ctx, s); err != nil {
 		return err
 	}
-	if err := sweep.Shared(ctx); err != nil {
+	if err := sweep.Shared(ctx, s.Cgroup); err != nil {
 		return err
 	}
 	// If this process is killed from here on, the next run cleans the folder: the mark is removed

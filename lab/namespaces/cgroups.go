@@ -6,24 +6,20 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/lab/cgroup"
+	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/sweep"
-	"github.com/cleave-cri/cleave/lab/wait"
 )
 
-// endWait is how long the processes of a program get to end after it.
-const endWait = 10 * time.Second
-
-// group is a cgroup in each hierarchy, which becomes the root for a program in its own namespaces.
+// group is a cgroup in each hierarchy, which becomes the root for a program in its own namespaces. The
+// clean-up of its run removes it.
 type group struct {
 	// unified is the folder of the cgroup if the machine has only version 2. It is below the root, since
 	// a cgroup with processes gives its children no controllers.
@@ -32,23 +28,21 @@ type group struct {
 	nested []string
 }
 
-// newGroup makes a group. A lab run has to exist, which has prepared the roots.
-func newGroup(ctx context.Context) (*group, error) {
+func newGroup(run *cleanup.Run) (*group, error) {
 	hierarchies, err := cgroup.Hierarchies()
 	if err != nil {
 		return nil, err
 	}
 	g := &group{}
 	for _, h := range hierarchies {
-		if err := g.add(h); err != nil {
-			return nil, errors.Join(fmt.Errorf("make cgroups for this program: %w", err), g.remove(ctx))
+		if err := g.add(h, run.Cgroup()+sweep.ApartSuffix); err != nil {
+			return nil, fmt.Errorf("make cgroups for this program: %w", err)
 		}
 	}
 	return g, nil
 }
 
-func (g *group) add(h cgroup.Hierarchy) error {
-	name := fmt.Sprint(sweep.ApartPrefix, os.Getpid())
+func (g *group) add(h cgroup.Hierarchy, name string) error {
 	if h.Unified() {
 		g.unified = filepath.Join(h.Mountpoint, name)
 		return h.Make(g.unified)
@@ -80,27 +74,6 @@ func (g *group) within(attr *syscall.SysProcAttr, start func() error) (err error
 		}
 	}
 	return start()
-}
-
-// remove removes the group when its processes have ended. If they stay, as those of a lab that is left
-// running do, the run that ends them removes it.
-func (g *group) remove(ctx context.Context) error {
-	dirs := g.nested
-	if g.unified != "" {
-		dirs = []string{g.unified}
-	}
-	waiting, cancel := context.WithTimeout(ctx, endWait)
-	defer cancel()
-	empty := func() bool { return !slices.ContainsFunc(dirs, cgroup.Populated) }
-	if err := wait.Poll(waiting, 50*time.Millisecond, nil, empty); err != nil {
-		return ctx.Err()
-	}
-	for _, dir := range dirs {
-		if err := sweep.Cgroup(ctx, dir); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // setUpCgroups mounts the hierarchies again in the namespaces of this process, which then sees its own

@@ -69,11 +69,10 @@ func Reexec(prepare func(dir string) error) (inside bool, status int, err error)
 		Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC | syscall.CLONE_NEWCGROUP,
 		Pdeathsig:    syscall.SIGKILL,
 	}
-	group, err := newGroup(ctx)
+	group, err := newGroup(run)
 	if err != nil {
 		return false, 1, err
 	}
-	defer func() { err = errors.Join(err, group.remove(ctx)) }()
 	started, ended := make(chan error), make(chan error, 1)
 	err = group.within(child.SysProcAttr, func() error {
 		// The kernel sends that signal when the thread that started the process ends.

@@ -3,7 +3,9 @@ package namespaces_test
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,18 +20,22 @@ import (
 	"github.com/cleave-cri/cleave/lab/namespaces"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/sweep"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // insideEnv makes this program move into its own namespaces, check that they are fit for a kubelet,
 // and stay until its input ends.
 const insideEnv = "CLEAVE_TEST_NAMESPACES"
 
+// runEnv tells the program inside the ID of the run that has started it.
+const runEnv = "CLEAVE_TEST_RUN"
+
 func TestMain(m *testing.M) {
 	cleanup.Main()
 	if os.Getenv(insideEnv) == "" {
 		os.Exit(m.Run())
 	}
-	inside, status, err := namespaces.Reexec(nil)
+	inside, status, err := namespaces.Reexec(func(dir string) error { return os.Setenv(runEnv, filepath.Base(dir)) })
 	if inside && err == nil {
 		err = stay()
 	}
@@ -48,7 +54,7 @@ func stay() error {
 		return err
 	}
 	defer alone.Close() //nolint:errcheck // it goes with this process
-	groups, err := cgroupsNamed(sweep.ApartPrefix + "*")
+	groups, err := cgroupsNamed("*" + sweep.ApartSuffix)
 	if err != nil || len(groups) > 0 {
 		return fmt.Errorf("it sees cgroups of others: %v, %w", groups, err)
 	}
@@ -60,7 +66,7 @@ func stay() error {
 			return fmt.Errorf("a kubelet would write %s, which has %q: %w", path, got, err)
 		}
 	}
-	fmt.Println("ready")
+	fmt.Println("ready", os.Getenv(runEnv))
 	_, _ = bufio.NewReader(os.Stdin).ReadString('\n') //nolint:errcheck // only its end matters
 	return nil
 }
@@ -88,43 +94,56 @@ func cgroupsNamed(pattern string) (found []string, _ error) {
 }
 
 // TestProgramsHaveTheirOwnCgroups: two programs in their own namespaces don't see each other's
-// cgroups, so that both can have a kubelet, and leave no cgroups behind.
+// cgroups, so that both can have a kubelet. They leave no cgroups behind, also if they are killed.
 func TestProgramsHaveTheirOwnCgroups(t *testing.T) {
 	t.Parallel()
 	need.Root(t)
-	var all []*exec.Cmd
-	var ends []func() error
-	for range 2 {
-		cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
-		cmd.Env = append(os.Environ(), insideEnv+"=1")
-		in, err := cmd.StdinPipe()
-		if err != nil {
-			t.Fatal(err)
+	ending, endingInput, endingRun := startInside(t)
+	killed, _, killedRun := startInside(t)
+	gone := func(run string) error {
+		left, err := cgroupsNamed(cgroup.Prefix + run + "*")
+		if len(left) > 0 {
+			return fmt.Errorf("left are %s", strings.Join(left, ", "))
 		}
-		out, err := cmd.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		if said, err := bufio.NewReader(out).ReadString('\n'); err != nil || said != "ready\n" {
-			t.Fatalf("it says %q, %v", said, err)
-		}
-		all, ends = append(all, cmd), append(ends, in.Close)
+		return err
 	}
-	for i, cmd := range all {
-		if err := ends[i](); err != nil {
-			t.Error(err)
-		}
-		if err := cmd.Wait(); err != nil {
-			t.Error(err)
-		}
-		left, err := cgroupsNamed(fmt.Sprint(sweep.ApartPrefix, cmd.Process.Pid))
-		if err != nil || len(left) > 0 {
-			t.Errorf("left are %s, %v", strings.Join(left, ", "), err)
-		}
+	if err := errors.Join(endingInput.Close(), ending.Wait(), gone(endingRun)); err != nil {
+		t.Error(err)
 	}
+	if gone(killedRun) == nil {
+		t.Error("the end of one program has removed the cgroups of the other")
+	}
+	if err := killed.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	_ = killed.Wait() //nolint:errcheck // killed: its status says nothing
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	wait.Eventually(ctx, t, "the cgroups of the killed program are gone", func() error { return gone(killedRun) })
+}
+
+// startInside starts a program that stays in its own namespaces until input is closed.
+func startInside(t *testing.T) (cmd *exec.Cmd, input io.Closer, run string) {
+	t.Helper()
+	cmd = exec.CommandContext(t.Context(), "/proc/self/exe")
+	cmd.Env = append(os.Environ(), insideEnv+"=1")
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	said, err := bufio.NewReader(out).ReadString('\n')
+	run, ready := strings.CutPrefix(strings.TrimSpace(said), "ready ")
+	if err != nil || !ready {
+		t.Fatalf("it says %q, %v", said, err)
+	}
+	return cmd, input, run
 }
 
 // TestSysctlsAreCoveredOnlyInside: a program in its own namespaces finds the values that a kubelet
@@ -146,7 +165,7 @@ func TestSysctlsAreCoveredOnlyInside(t *testing.T) {
 	before := read()
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
 	cmd.Env = append(os.Environ(), insideEnv+"=1")
-	if said, err := cmd.Output(); err != nil || string(said) != "ready\n" {
+	if said, err := cmd.Output(); err != nil || !strings.HasPrefix(string(said), "ready ") {
 		t.Errorf("it says %q, %v", said, err)
 	}
 	if diff := cmp.Diff(before, read()); diff != "" {

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/sweep"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -222,6 +223,12 @@ func (c *Containerd) running() bool {
 func (c *Containerd) Start(ctx context.Context) error {
 	if c.running() {
 		return fmt.Errorf("start containerd in %s: it runs already as pid %d", c.o.Dir, c.PID())
+	}
+	// Closing another containerd of this run removes the cgroup.
+	if c.o.Cgroup != "" {
+		if err := cgroup.Prepare(ctx, c.o.Cgroup); err != nil {
+			return err
+		}
 	}
 	log, err := os.OpenFile(c.LogFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -208,12 +208,7 @@ func down(ctx context.Context, log io.Writer) ([]string, error) {
 	if err != nil {
 		return gone, errors.Join(append(errs, err)...)
 	}
-	// Starting a run cleans up after dead ones; it is closed at once.
-	run, err := cleanup.StartRun(ctx, cleanup.Options{Log: log})
-	if err != nil {
-		return gone, errors.Join(append(errs, err)...)
-	}
-	errs = append(errs, run.Close(ctx))
+	errs = append(errs, cleanup.RemoveStale(ctx, cleanup.Options{Log: log}))
 	for _, dir := range dead {
 		if _, err := os.Lstat(dir); err == nil {
 			errs = append(errs, fmt.Errorf("an earlier lab could not be removed from %s: end what uses it, and try again", dir))

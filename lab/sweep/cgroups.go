@@ -11,8 +11,10 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/cleave-cri/cleave/lab/cgroup"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // Cgroups removes the scope's cgroup and those below it from every hierarchy, below its root and
@@ -39,13 +41,16 @@ func Cgroups(ctx context.Context, s Scope) error {
 	return nil
 }
 
-// ApartPrefix and the ID of the process that made it name the cgroup of a program in namespaces of its
-// own. Such a cgroup holds runs, and outlives its maker if one of them is kept.
-const ApartPrefix = cgroup.Prefix + "apart-"
+// ApartSuffix follows the name of a run's cgroup in that of a program which the run has started in
+// namespaces of its own. That cgroup holds other runs, and stays as long as one of them is kept.
+const ApartSuffix = "-apart"
+
+// apartWait is how long the runs of such a program get to clean up after it has ended.
+const apartWait = 10 * time.Second
 
 // Shared removes the cgroups that runs share, if none uses them any more, and gives the roots of the
-// hierarchies back.
-func Shared(ctx context.Context) error {
+// hierarchies back. ended is the cgroup of a run that has just ended, or empty.
+func Shared(ctx context.Context, ended string) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
@@ -53,16 +58,19 @@ func Shared(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	waiting, cancel := context.WithTimeout(ctx, wait.Limit(apartWait))
+	defer cancel()
 	for _, h := range hierarchies {
 		own, err := h.Own()
 		if err != nil {
 			return err
 		}
 		for _, dir := range slices.Concat(cgroup.Children(h.Mountpoint), cgroup.Children(own)) {
-			if !abandoned(dir) {
-				continue
+			if filepath.Base(dir) == ended+ApartSuffix {
+				empty := func() bool { return !cgroup.Populated(dir) }
+				_ = wait.Poll(waiting, 50*time.Millisecond, nil, empty) //nolint:errcheck // then it has a kept run
 			}
-			if err := Cgroup(ctx, dir); err != nil {
+			if err := removeAbandoned(ctx, h, dir); err != nil {
 				return err
 			}
 		}
@@ -70,14 +78,17 @@ func Shared(ctx context.Context) error {
 	return cgroup.Restore(ctx)
 }
 
-// abandoned reports whether dir is the empty cgroup of a program in its own namespaces that has ended.
-func abandoned(dir string) bool {
-	maker, ok := strings.CutPrefix(filepath.Base(dir), ApartPrefix)
-	if !ok {
-		return false
+// removeAbandoned removes dir if it is the empty cgroup of a program in its own namespaces, whose run has ended.
+func removeAbandoned(ctx context.Context, h cgroup.Hierarchy, dir string) error {
+	run, isApart := strings.CutSuffix(filepath.Base(dir), ApartSuffix)
+	if !isApart || !strings.HasPrefix(run, cgroup.Prefix) {
+		return nil
 	}
-	_, err := os.Stat(filepath.Join("/proc", maker))
-	return errors.Is(err, fs.ErrNotExist) && !cgroup.Populated(dir)
+	_, err := os.Stat(filepath.Join(h.Mountpoint, run))
+	if !errors.Is(err, fs.ErrNotExist) || cgroup.Populated(dir) {
+		return nil
+	}
+	return Cgroup(ctx, dir)
 }
 
 // Thaw thaws all processes in the scope's cgroup.
@@ -155,10 +166,12 @@ func removeCgroups(top string) error {
 // no other program uses.
 var containerCgroup = regexp.MustCompile(`/[0-9a-f]{64}$`)
 
-// removeContainerCgroups removes cgroups that ended processes were in, if the name can only be that
-// of one container. A CRI client that names no parent (such as critest) has its containers in a
-// cgroup shared by all containerds.
-func removeContainerCgroups(seen map[string]bool) error {
+// removeCgroupsOfEnded removes cgroups outside of the scope's own that its ended processes were in:
+//
+//   - that of a container, if the name can only be that. A CRI client that names no parent (such as
+//     critest) has its containers in a cgroup shared by all containerds;
+//   - that of a program in its own namespaces, which may be below the cgroup of another login.
+func removeCgroupsOfEnded(ctx context.Context, seen map[string]bool) error {
 	hierarchies, err := cgroup.Hierarchies()
 	if err != nil {
 		return err
@@ -166,18 +179,26 @@ func removeContainerCgroups(seen map[string]bool) error {
 	var errs []error
 	for entry := range seen {
 		controllers, path, _ := strings.Cut(entry, ":")
-		if !containerCgroup.MatchString(path) {
-			continue
-		}
 		for _, h := range hierarchies {
 			if !h.Has(controllers) {
 				continue
 			}
-			err := syscall.Rmdir(filepath.Join(h.Mountpoint, path))
-			if err != nil && !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.EBUSY) {
-				errs = append(errs, fmt.Errorf("remove cgroup %s of %s: %w", path, h.Mountpoint, err))
+			errs = append(errs, removeContainerCgroup(h.FolderOf(path)))
+			if above, _, found := strings.Cut(path+"/", ApartSuffix+"/"); found {
+				errs = append(errs, removeAbandoned(ctx, h, h.FolderOf(above+ApartSuffix)))
 			}
 		}
 	}
 	return errors.Join(errs...)
+}
+
+func removeContainerCgroup(dir string) error {
+	if !containerCgroup.MatchString(dir) {
+		return nil
+	}
+	err := syscall.Rmdir(dir)
+	if err != nil && !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.EBUSY) {
+		return fmt.Errorf("remove cgroup %s: %w", dir, err)
+	}
+	return nil
 }

@@ -68,7 +68,7 @@ func Processes(ctx context.Context, s Scope) error {
 	if err != nil {
 		return err
 	}
-	return removeContainerCgroups(left)
+	return removeCgroupsOfEnded(ctx, left)
 }
 
 // choose returns the processes of the scope that are still running.
