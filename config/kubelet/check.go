@@ -152,7 +152,7 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 		if socket.Path != crioSocket || socket.ofModeCRIO() || len(f.RunsCRIO) > 0 {
 			continue
 		}
-		no("stop what listens on "+crioSocket, "%s is in use by %s", crioSocket, cmp.Or(socket.Owner, "an unknown process"))
+		no(socket.remedy(), "%s is in use by %s", crioSocket, cmp.Or(socket.Owner, "an unknown process"))
 	}
 	if f.VarRunIsRun != nil && !*f.VarRunIsRun {
 		no("make /var/run a link to /run", "/var/run is not /run: the kubelet asks %s about the storage and that can't be configured (KSS-4)", crioSocket)
@@ -177,6 +177,15 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 			remedy(remedies, "change the kubelet's endpoint in "+s.placeOf(s.RuntimeEndpoint.From)))
 	}
 	return doctor.Passed("not in use, and would not work here: %s", strings.Join(against, "; "))
+}
+
+// remedy says how to get a socket back for cleave.
+func (s Socket) remedy() string {
+	stop := "stop what listens on " + s.Path
+	if !strings.HasSuffix(s.Owner, ".socket") {
+		return stop
+	}
+	return stop + ": disable that unit and stop its service; if it has replaced cleave's socket, then reboot"
 }
 
 func remedy(list []string, otherwise string) string {

@@ -54,7 +54,7 @@ func Kubeadm(s Settings, f Facts) doctor.Result {
 	switch {
 	case f.Kubeadm && upgradeChangesEndpoint(s, f):
 		return doctor.Warned(fmt.Sprintf("its next upgrade changes the kubelet's endpoint from %s to %s", strict.Shown(endpoint), strict.Shown(f.kubeadmEndpoint)),
-			fmt.Sprintf("write the same containerRuntimeEndpoint in %s and in %s", kubeadmInstanceFile, s.placeOf(s.RuntimeEndpoint.From)))
+			fmt.Sprintf("to keep the endpoint, set containerRuntimeEndpoint to %s in %s", strict.Shown(endpoint), kubeadmInstanceFile))
 	case len(found) < 2:
 		return doctor.Passed("kubeadm has no two runtimes to choose from")
 	case !f.Kubeadm:

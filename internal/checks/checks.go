@@ -72,7 +72,8 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		noCleave = "cleave is not running"
 	}
 	e.run(ctx, noCleave, unixsock.CheckAnswers("control socket", "cleave", socket, "start `cleave serve`", doctor.Warn), unixsock.CheckDescriptors(statefile.Owner(cfg.StateDir)))
-	e.run(ctx, cmp.Or(noCleave, noRuntime), unixsock.CheckSameAccess("socket access", own, runtime),
+	e.run(ctx, cmp.Or(noCleave, noRuntime), unixsock.CheckSameAccess("socket access", own, runtime))
+	through := e.run(ctx, cmp.Or(noCleave, noRuntime),
 		doctor.Check{Name: "cleave to runtime", Run: func(ctx context.Context) doctor.Result { return checkThrough(ctx, own) }})
 	place := daemon.InPlaceOf
 	if place != nil {
@@ -105,6 +106,11 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 			r = doctor.Failed("the pass-through serves in place of cleave, so the kubelet does not see its disks and evicts nothing for them",
 				"run `cleave bypass --off`, and restart the kubelet if it has started meanwhile; `journalctl -u cleave` says why cleave has stopped")
 			r.Check = "mode crio"
+		}
+		saysFiguresArrive := r.Check == "mode crio" && cfg.Mode == config.ModeCRIO && r.Level == doctor.Pass
+		if saysFiguresArrive && through != doctor.Pass {
+			e.skipped[cmp.Or(noCleave, noRuntime, "no call gets through cleave")]++
+			continue
 		}
 		e.results = append(e.results, r)
 	}

@@ -157,14 +157,14 @@ func TestExamineKubelet(t *testing.T) {
 func TestOwnerOf(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
-	if _, answers := ownerOf(t.Context(), socket); answers {
+	if _, answers := ownerOf(t.Context(), socket, ""); answers {
 		t.Error("a socket that does not exist answers")
 	}
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	owner, answers := ownerOf(t.Context(), socket)
+	owner, answers := ownerOf(t.Context(), socket, "")
 	if !answers || owner != filepath.Base(os.Args[0]) {
 		t.Errorf("got %q, %v, want this program, %q", owner, answers, os.Args[0])
 	}

@@ -36,7 +36,7 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 		}
 		if errors.Is(err, kubelet.ErrNotRunning) {
 			if f, err := endpoint.Find("/"); err == nil && endpoint.Configured("/") {
-				return doctor.Warned(f.Service+" is not running, so nothing is evicted, and its settings are not checked", "`journalctl -u "+f.Service+"` may say why")
+				return kubeletNotFound(ctx, f.Service)
 			}
 		}
 		return kubelet.Found(s, err)
@@ -48,6 +48,15 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 		results = append(results, doctor.Run(ctx, []doctor.Check{disks(nil)})...)
 	}
 	return results
+}
+
+// kubeletNotFound is the result for a node whose kubelet has a service, but no process that cleave recognizes.
+func kubeletNotFound(ctx context.Context, service string) doctor.Result {
+	if _, err := systemctl(ctx, "is-active", "--quiet", service); err == nil {
+		return doctor.Warned(service+" is active, but cleave finds no kubelet among the processes, so its settings are not checked",
+			"check again if it has just started; otherwise docs/kubelet.md says which names its program may have")
+	}
+	return doctor.Warned(service+" is not running, so nothing is evicted, and its settings are not checked", "`journalctl -u "+service+"` may say why")
 }
 
 // kubeletPodsCheck is whether the kubelet's server lists its pods. Most kubelets
@@ -95,7 +104,7 @@ func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader,
 	f.WrongSummary, f.WrongSummaryRemedy = crio.Verdict(ctx, cfg.StateDir, s)
 	reader.Surroundings(ctx, s.PID, &f)
 	for _, path := range kubelet.KubeadmSockets() {
-		if owner, answers := ownerOf(ctx, path); answers {
+		if owner, answers := ownerOf(ctx, path, cfg.Listen.Endpoint.Path()); answers {
 			f.Sockets = append(f.Sockets, kubelet.Socket{Path: path, Owner: owner})
 		}
 	}

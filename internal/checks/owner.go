@@ -16,8 +16,8 @@ import (
 const ownedByCleave = "cleave"
 
 // ownerOf reports whether a socket accepts connections, and names the program or the socket unit that it belongs to.
-// The name is empty if the listening process can't be seen.
-func ownerOf(ctx context.Context, path string) (owner string, answers bool) {
+// The name is empty if the listening process can't be seen. own is the path that cleave is configured to listen on.
+func ownerOf(ctx context.Context, path, own string) (owner string, answers bool) {
 	if alive, err := unixsock.Alive(path); err != nil || !alive {
 		return "", false
 	}
@@ -25,22 +25,28 @@ func ownerOf(ctx context.Context, path string) (owner string, answers bool) {
 	program := process.ProgramOf(unixsock.Listener(ctx, path))
 	switch {
 	case program.Is("systemd"):
-		return unitOwning(path, listSockets(ctx)), true
+		return unitListening(ctx, path, own), true
 	case program.IsCleave():
 		return ownedByCleave, true
 	}
 	return program.Name, true
 }
 
-// listSockets returns systemd's table of the sockets that it listens on; empty if systemd does not answer.
-func listSockets(ctx context.Context) string {
-	cmd := exec.CommandContext(ctx, "systemctl", "list-sockets", "--full", "--no-legend", "--no-pager")
-	cmd.Env = append(os.Environ(), "SYSTEMD_IGNORE_CHROOT=1") // cleave's pods reach the node by chroot(2)
-	table, err := cmd.Output()
-	if err != nil {
-		return ""
+// unitListening names the owner of a socket that systemd listens on. If systemd can't be asked, cleave's own path is
+// taken for cleave's: advice to stop that socket would cut the kubelet off, and other checks ask what answers there.
+func unitListening(ctx context.Context, path, own string) string {
+	table, err := systemctl(ctx, "list-sockets", "--full", "--no-legend", "--no-pager")
+	if err != nil && sameFile(path, own) {
+		return ownedByCleave
 	}
-	return string(table)
+	return unitOwning(path, table)
+}
+
+func systemctl(ctx context.Context, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, "systemctl", args...)
+	cmd.Env = append(os.Environ(), "SYSTEMD_IGNORE_CHROOT=1") // cleave's pods reach the node by chroot(2)
+	out, err := cmd.Output()
+	return string(out), err
 }
 
 // unitOwning names the owner of a socket that systemd listens on. Each line of table begins with an address and its unit.

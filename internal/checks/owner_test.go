@@ -39,3 +39,32 @@ func TestUnitOwning(t *testing.T) {
 		})
 	}
 }
+
+// TestWithoutSystemctl: doctor must not advise stopping cleave's own socket, nor take another one for it.
+func TestWithoutSystemctl(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	write := writerIn(t, dir)
+	write("crio.sock", "")
+	write("cleave.sock", "")
+	crio := filepath.Join(dir, "crio.sock")
+	if got := unitListening(t.Context(), crio, crio); got != ownedByCleave {
+		t.Errorf("in mode crio the socket belongs to %q", got)
+	}
+	if got := unitListening(t.Context(), crio, filepath.Join(dir, "cleave.sock")); got == ownedByCleave {
+		t.Error("in mode cri CRI-O's socket is taken for cleave's")
+	}
+}
+
+func TestAKubeletThatIsNotFound(t *testing.T) {
+	for exit, want := range map[string]string{"0": "kubelet.service is active, but", "3": "kubelet.service is not running"} {
+		dir := t.TempDir()
+		t.Setenv("PATH", dir)
+		if err := os.WriteFile(filepath.Join(dir, "systemctl"), []byte("#!/bin/sh\nexit "+exit), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if got := kubeletNotFound(t.Context(), "kubelet.service"); !strings.HasPrefix(got.Reason, want) {
+			t.Errorf("got %+v, want %q", got, want)
+		}
+	}
+}

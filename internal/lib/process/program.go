@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // Program is what a process runs. It is told by the executable, because whoever starts a process chooses its argv[0],
@@ -89,11 +90,14 @@ func Identify(proc string, pid int, argv []string) Program {
 	return p
 }
 
-// hasWord reports whether a file's name has a word between dots, dashes or underscores. A wrapper keeps the program
-// under such a name, as .kubelet-wrapped, and starts it under the usual one.
+// hasWord reports whether a file's name has a word that no other letter touches. A wrapper keeps the program under
+// such a name, as .kubelet-wrapped or kubelet1.37, and starts it under the usual one.
 func hasWord(file, word string) bool {
-	separated := strings.NewReplacer(".", "-", "_", "-")
-	return word != "" && strings.Contains("-"+separated.Replace(file)+"-", "-"+separated.Replace(word)+"-")
+	before, after, found := strings.Cut(file, word)
+	if !found || word == "" {
+		return false
+	}
+	return strings.TrimRightFunc(before, unicode.IsLetter) == before && strings.TrimLeftFunc(after, unicode.IsLetter) == after
 }
 
 // partsOfK3s are the other programs in the executable of k3s, which chooses one by argv[0].

@@ -41,6 +41,7 @@ func TestIdentify(t *testing.T) {
 		{name: "a wrapper script", exe: "/usr/bin/bash", comm: "kubelet", argv: "/bin/bash,/usr/bin/kubelet", is: "bash", isNot: "kubelet"},
 		{name: "behind a wrapper script", exe: "/usr/bin/kubelet.real", comm: "kubelet.real", argv: "kubelet", is: "kubelet"},
 		{name: "behind a wrapper that hides it", exe: "/store/bin/.kubelet-wrapped", comm: ".kubelet-wrappe", argv: "/store/bin/kubelet,-v=2", is: "kubelet"},
+		{name: "behind a wrapper that chooses a version", exe: "/bin/kubelet1.37", comm: "kubelet1.37", argv: "kubelet", is: "kubelet"},
 		{name: "a name that only contains it", exe: "/bin/mykubelets", comm: "mykubelets", argv: "kubelet", is: "mykubelets", isNot: "kubelet"},
 		{name: "a long name without root", comm: "containerd-shim", argv: "/bin/containerd-shim-runc-v2,-id,a", is: "containerd-shim-runc-v2", isNot: "containerd"},
 		{name: "k3s with its title", exe: k3s, comm: "k3s-server", argv: "/usr/local/bin/k3s server", is: "k3s", isNot: "containerd"},
