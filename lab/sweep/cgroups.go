@@ -67,8 +67,7 @@ func Shared(ctx context.Context, ended string) error {
 		}
 		for _, dir := range slices.Concat(cgroup.Children(h.Mountpoint), cgroup.Children(own)) {
 			if filepath.Base(dir) == ended+ApartSuffix {
-				empty := func() bool { return !cgroup.Populated(dir) }
-				_ = wait.Poll(waiting, 50*time.Millisecond, nil, empty) //nolint:errcheck // then it has a kept run
+				awaitEmpty(waiting, dir)
 			}
 			if err := removeAbandoned(ctx, h, dir); err != nil {
 				return err
@@ -76,6 +75,11 @@ func Shared(ctx context.Context, ended string) error {
 		}
 	}
 	return cgroup.Restore(ctx)
+}
+
+// awaitEmpty waits until a cgroup has no processes, or ctx ends: those of a kept run stay.
+func awaitEmpty(ctx context.Context, dir string) {
+	_ = wait.Poll(ctx, 50*time.Millisecond, nil, func() bool { return !cgroup.Populated(dir) }) //nolint:errcheck // see above
 }
 
 // removeAbandoned removes dir if it is the empty cgroup of a program in its own namespaces, whose run has ended.
@@ -176,6 +180,8 @@ func removeCgroupsOfEnded(ctx context.Context, seen map[string]bool) error {
 	if err != nil {
 		return err
 	}
+	waiting, cancel := context.WithTimeout(ctx, wait.Limit(apartWait))
+	defer cancel()
 	var errs []error
 	for entry := range seen {
 		controllers, path, _ := strings.Cut(entry, ":")
@@ -185,7 +191,9 @@ func removeCgroupsOfEnded(ctx context.Context, seen map[string]bool) error {
 			}
 			errs = append(errs, removeContainerCgroup(h.FolderOf(path)))
 			if above, _, found := strings.Cut(path+"/", ApartSuffix+"/"); found {
-				errs = append(errs, removeAbandoned(ctx, h, h.FolderOf(above+ApartSuffix)))
+				apart := h.FolderOf(above + ApartSuffix)
+				awaitEmpty(waiting, apart) // a process counts as ended before its last thread has left
+				errs = append(errs, removeAbandoned(ctx, h, apart))
 			}
 		}
 	}

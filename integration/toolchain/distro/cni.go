@@ -3,6 +3,7 @@ package distro
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,14 +12,23 @@ import (
 // CNIPlugins returns the folder with the CNI plugins that tests use. It looks in CNI_PATH, and then
 // where Debian and Ubuntu, Fedora and SUSE, and the plugins' own release keep them.
 func CNIPlugins() (string, error) {
-	return firstWithPlugins(append(filepath.SplitList(os.Getenv("CNI_PATH")), "/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"))
+	dirs := filepath.SplitList(os.Getenv("CNI_PATH"))
+	for _, dir := range dirs {
+		if !filepath.IsAbs(dir) {
+			return "", fmt.Errorf("find the CNI plugins: CNI_PATH has %q: give an absolute path, since tests run in other folders", dir)
+		}
+	}
+	return firstWithPlugins(append(dirs, "/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"))
 }
 
 func firstWithPlugins(dirs []string) (string, error) {
 	plugins := []string{"bridge", "host-local", "loopback", "portmap", "ptp"}
 	for _, dir := range dirs {
-		lacks := func(plugin string) bool { return !exists(filepath.Join(dir, plugin)) }
-		if filepath.IsAbs(dir) && !slices.ContainsFunc(plugins, lacks) {
+		lacks := func(plugin string) bool {
+			_, err := exec.LookPath(filepath.Join(dir, plugin))
+			return err != nil
+		}
+		if !slices.ContainsFunc(plugins, lacks) {
 			return dir, nil
 		}
 	}
