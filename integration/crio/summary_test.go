@@ -26,7 +26,7 @@ func long() bool { return os.Getenv(longEnv) != "" }
 // start).
 func TestKSS5_TheKubeletSeesTwoDisks(t *testing.T) {
 	c := start(t, options{})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Limit(patience))
 	defer cancel()
 	for name, mebibytes := range map[string]int{"twenty": 20, "three": 3} {
 		_, err := c.plane.Run(ctx, kube.PodSpec{Name: name, Image: node.BusyboxImage, Command: []string{"sh", "-c",

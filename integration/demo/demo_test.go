@@ -20,7 +20,7 @@ import (
 )
 
 // patience limits how long a test waits, far longer than it should take.
-const patience = 2 * time.Minute
+var patience = wait.Limit(2 * time.Minute)
 
 // demoRun is a demo in a process group of its own, as a terminal would start it.
 type demoRun struct {

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 var cleave = program.Cleave(false)
 
 // patience limits how long a test waits: far longer than it should take.
-const patience = 5 * time.Minute
+var patience = wait.Limit(5 * time.Minute)
 
 // lab is one user of the command, with a private folder for labs.
 type lab struct {

@@ -170,7 +170,7 @@ func (n *laidOut) lead(t *testing.T, folder, other string, w way) string {
 // filesystem is that of an area, now. Unlike cleave, a test waits for a disk that is slow to answer.
 func (n *laidOut) filesystem(t *testing.T, a area) (f fsstats.Filesystem) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Limit(patience))
 	defer cancel()
 	var err error
 	gaveUp := wait.Poll(ctx, time.Second, nil, func() bool {

@@ -220,7 +220,7 @@ func (n *fullNode) normal(ctx context.Context, text string) (string, error) {
 // shows waits until the first screen is that of the golden file.
 func (n *fullNode) shows(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(patience))
 	defer cancel()
 	file := filepath.Join("testdata", name+".txt")
 	if *update {
@@ -278,7 +278,7 @@ func (n *fullNode) settles(ctx context.Context, t *testing.T, file string) {
 // enough waits until no disk is short any more.
 func (n *fullNode) enough(ctx context.Context, t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit(patience))
 	defer cancel()
 	wait.Eventually(ctx, t, "no disk is short", func() error {
 		if got, err := n.screen(ctx, t); err != nil || !strings.HasPrefix(got, "No disk is short. Closest: /dev/") || strings.Count(got, "\n") != 1 {
