@@ -130,7 +130,7 @@ func (c crioNode) testWriterGoes(t *testing.T) {
 	if !strings.HasPrefix(message, "The node was low on resource: ephemeral-storage") {
 		t.Errorf("that is not the kubelet's message")
 	}
-	run(t, "journalctl", "--boot", "--unit", "kubelet", "--grep", "evicted successfully.*"+writer)
+	run(t, "journalctl", "--boot", "--unit", "kubelet", "--grep", "pods ranked for eviction.*"+writer)
 	eventually(t, "the writer's space is free", func() error {
 		if err := syscall.Statfs("/", &disk); err != nil || disk.Bavail*uint64(disk.Frsize) < firstBytes {
 			return fmt.Errorf("%d blocks are available: %w", disk.Bavail, err)
