@@ -12,6 +12,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/cleave-cri/cleave/lab/guestnode"
@@ -64,13 +65,13 @@ func TestImagesAfterReboot(t *testing.T) {
 		if err := json.Unmarshal([]byte(read(t, keptFiles)), &before); err != nil {
 			t.Fatal(err)
 		}
+		c.drain(t)
 		run(t, "cleave", "uninstall", "--yes")
 		if d := differences(before, etc(t)); len(d) > 0 {
 			t.Errorf("after the uninstall these differ from before: %q", d)
 		}
 		c.awaitReady(t)
 		c.runIdle(t, "last")
-		c.stillRuns(t, innocent)
 	})
 }
 
@@ -86,6 +87,21 @@ func (c crioNode) awaitReady(t *testing.T) {
 			return err
 		}
 		return errors.Join(condition(node, corev1.NodeReady, corev1.ConditionTrue), condition(node, corev1.NodeDiskPressure, corev1.ConditionFalse))
+	})
+}
+
+// drain deletes all pods, as the uninstall asks for while they use the split snapshotter.
+func (c crioNode) drain(t *testing.T) {
+	t.Helper()
+	now := metav1.DeleteOptions{GracePeriodSeconds: new(int64(1))}
+	if err := c.plane.Client().CoreV1().Pods(kube.Namespace).DeleteCollection(t.Context(), now, metav1.ListOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the kubelet has removed the pods", func() error {
+		if left := run(t, "ctr", "--namespace", "k8s.io", "containers", "list", "--quiet"); left != "" {
+			return fmt.Errorf("containerd still has %s", left)
+		}
+		return nil
 	})
 }
 
