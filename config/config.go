@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"syscall"
 	"time"
 )
@@ -353,6 +354,11 @@ type Snapshotter struct {
 // Enabled says whether the split snapshotter is configured.
 func (s Snapshotter) Enabled() bool { return s.ImageRoot != "" && s.ContainerRoot != "" }
 
+// HasRoot reports whether a folder is one of the two roots. containerd names one of them if its pods use this snapshotter.
+func (s Snapshotter) HasRoot(folder string) bool {
+	return s.Enabled() && (path.Clean(folder) == path.Clean(s.ImageRoot) || path.Clean(folder) == path.Clean(s.ContainerRoot))
+}
+
 // Default returns the configuration with all defaults. It is valid.
 func Default() Config {
 	return Config{
@@ -393,25 +399,33 @@ func Example() []byte { return []byte(example) }
 // Errors are ErrMissing if there is no such file, Faults (see errors.As) if it is invalid, and
 // otherwise the reason why it could not be read.
 func Load(path string) (Config, error) {
+	data, err := read(path)
+	if err != nil {
+		return Config{}, err
+	}
+	return Parse(path, data)
+}
+
+func read(path string) ([]byte, error) {
 	// Opening a named pipe would wait for a writer without O_NONBLOCK (fifo(7)).
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return Config{}, fmt.Errorf("read config %q: %w", path, ErrMissing)
+		return nil, fmt.Errorf("read config %q: %w", path, ErrMissing)
 	}
 	if err != nil {
-		return Config{}, fmt.Errorf("read config: %w", err)
+		return nil, fmt.Errorf("read config: %w", err)
 	}
 	defer f.Close() //nolint:errcheck // only read
 	info, err := f.Stat()
 	if err != nil {
-		return Config{}, fmt.Errorf("read config: %w", err)
+		return nil, fmt.Errorf("read config: %w", err)
 	}
 	if !info.Mode().IsRegular() {
-		return Config{}, fmt.Errorf("read config %q: it is not a regular file (%s): give the path of one", path, info.Mode())
+		return nil, fmt.Errorf("read config %q: it is not a regular file (%s): give the path of one", path, info.Mode())
 	}
 	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err != nil {
-		return Config{}, fmt.Errorf("read config: %w", err)
+		return nil, fmt.Errorf("read config: %w", err)
 	}
-	return Parse(path, data)
+	return data, nil
 }

@@ -25,6 +25,18 @@ func Parse(name string, data []byte) (Config, error) {
 	return c, nil
 }
 
+// Sets reports whether the file at a path has a value for a dotted key.
+func Sets(path, key string) bool {
+	data, err := read(path)
+	if err != nil {
+		return false
+	}
+	p := &parser{Parser: strict.Parser{File: path}, places: map[string]place{}}
+	p.parse(data)
+	_, found := p.places[key]
+	return found
+}
+
 // parser collects the faults of one file.
 type parser struct {
 	strict.Parser

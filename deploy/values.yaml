@@ -9,15 +9,20 @@ image:
 imagePullSecrets: []
 
 # Install cleave on each node, between the kubelet and containerd. With false it runs as an ordinary pod, which needs no
-# systemd and restarts nothing; roots, limits, redirect and mode crio need the proxy.
+# systemd and restarts nothing; disks, roots, limits, redirect and mode crio need the proxy.
 proxy: true
 # cleave's role towards the kubelet: cri, crio or observe. Changing it restarts the kubelet.
 mode: cri
 # Listen on containerd's own socket, and leave the kubelet's endpoint. Needed for k3s and rke2.
 redirect: false
-# A folder on another disk, such as its mount point, switches the split snapshotter on. It has to be empty, and is created
-# if it is missing. The other root defaults to /var/lib/cleave-images or /var/lib/cleave-containers. Mode crio needs the
-# containers on the kubelet's disk.
+# Move images, writable layers or both to other disks, as `cleave install --images` and `--containers` do. No container restarts
+# for that. Each is a folder on such a disk, for instance its mount point. It has to be empty, and is created if it is missing.
+# With images alone, mode crio lets the kubelet watch both disks.
+disks:
+  images: ""
+  containers: ""
+# Use disks instead. These set up only the split snapshotter, and move nothing. The other root defaults to /var/lib/cleave-images
+# or /var/lib/cleave-containers. Mode crio needs the containers on the kubelet's disk.
 roots:
   images: ""
   containers: ""
@@ -25,7 +30,7 @@ roots:
 reclaim: false
 # Evict pods if that is not enough. It needs reclaim.
 evict: false
-# Limits for writable layers. They need roots, with project quota below roots.containers.
+# Limits for writable layers. They need images and writable layers apart, with project quota on the disk of the layers.
 limits:
   writableLayer: 0
   fromPods: false
@@ -36,7 +41,7 @@ containerd:
 # Any other keys of /etc/cleave/config.yaml. They override the values above. For example:
 #   config: {reclaim: {hostFiles: [{pattern: "/var/log/*.gz", minAge: 24h}]}}
 config: {}
-# When config or roots change, have a Job check the configuration first, so that a bad one fails the helm command. The output of
+# When config, disks or roots change, have a Job check the configuration first, so that a bad one fails the helm command. The output of
 # `helm template` never has that Job.
 checkConfig: true
 

@@ -32,6 +32,8 @@ const (
 	snapshotterType = "io.containerd.snapshotter.v1"
 	contentType     = "io.containerd.content.v1"
 	rootExport      = "root"
+	// imagesExport is the split snapshotter's root for images, where rootExport is the one for writable layers.
+	imagesExport = "images"
 )
 
 // listTimeout bounds listing one snapshotter's snapshots: one behind a socket may
@@ -66,7 +68,7 @@ func (s *Store) plugins(ctx context.Context) (snapshotters []Snapshotter, conten
 		case p.GetInitErr() != nil:
 			// Not usable here, for instance because its filesystem is missing.
 		case p.GetType() == snapshotterType:
-			snapshotters = append(snapshotters, Snapshotter{Name: p.GetID(), Root: p.GetExports()[rootExport]})
+			snapshotters = append(snapshotters, Snapshotter{Name: p.GetID(), Root: cmp.Or(p.GetExports()[imagesExport], p.GetExports()[rootExport])})
 		case p.GetType() == contentType:
 			contentRoot = p.GetExports()[rootExport]
 		}

@@ -8,20 +8,25 @@ import (
 
 func bypassCommand() *cobra.Command {
 	var off bool
-	var inPlaceOf string
+	var inPlaceOf, divertTo string
 	cmd := &cobra.Command{
 		Use:   "bypass",
 		Short: "Replace cleave by a plain pass-through, or undo that with --off",
 		Long: `Replace cleave.service by cleave-passthrough.service, which forwards all calls
 to the runtime unchanged: without configuration, corrections and measuring.
 systemd does the same when cleave can't be started. Calls in flight have 10
-seconds to end; then the kubelet reconnects. --off starts cleave again.`,
+seconds to end; then the kubelet reconnects. --off starts cleave again.
+
+In mode crio the kubelet would evict nothing without cleave's answers. So it is
+restarted with containerd's own socket, and with cleave's afterwards. That waits
+while an eviction threshold is met.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, onlyConfig)
 	cmd.Flags().BoolVar(&off, "off", false, "stop the pass-through and start cleave again")
 	cmd.Flags().StringVar(&inPlaceOf, "in-place-of", "", "only give the runtime's `socket` its name back; cleave.socket does this when it stops")
-	cmd.MarkFlagsMutuallyExclusive("off", "in-place-of")
+	cmd.Flags().StringVar(&divertTo, "divert-kubelet", "", "only give the kubelet the runtime's `socket` during a bypass, and cleave's afterwards; a unit runs this")
+	cmd.MarkFlagsMutuallyExclusive("off", "in-place-of", "divert-kubelet")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, err := s.loadPassingFaults()
 		if err != nil {
@@ -33,6 +38,9 @@ seconds to end; then the kubelet reconnects. --off starts cleave again.`,
 		in, err := install.New(cfg, cmd.OutOrStdout(), install.BypassByHand)
 		if err != nil {
 			return err
+		}
+		if divertTo != "" {
+			return in.DivertKubelet(cmd.Context(), divertTo)
 		}
 		return in.Bypass(cmd.Context(), off)
 	}

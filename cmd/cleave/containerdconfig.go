@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
@@ -59,6 +60,9 @@ containerd restarts. Both refuse if an image would stop working, and name it.`,
 		options, err := snapshotter.ContainerdOptions(cfg, dropIn, unpacks)
 		if err != nil {
 			return err
+		}
+		if install.Apart(cfg) {
+			options.ContainerRoot = cfg.Snapshotter.ContainerRoot
 		}
 		target.BackupDir = filepath.Join(cfg.StateDir, "containerd-config")
 		plan, err := ctdconfig.Examine(cmd.Context(), target, options)

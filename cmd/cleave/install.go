@@ -2,11 +2,11 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -26,20 +26,19 @@ func installCommand() *cobra.Command {
 		Short: "Put cleave between the kubelet and containerd on this node",
 		Example: `  cleave install --images /mnt/second/cleave                 # images on a second disk
   cleave install --images /mnt/second --containers /mnt/second   # writable layers too`,
-		Long: `Show the steps of the install on this node: diffs of files and actions on units,
-in order. The text of cleave's own units needs --verbose. --yes runs the steps,
-and checks in between that the node works. If a step fails, everything is undone
-and all files are restored. After a power cut, --resume completes the install
-and --revert undoes it. A split snapshotter on which pods have started meanwhile
-stays until an uninstall.
+		Long: `Show what the install would move, restart and change on this node. --verbose has
+each step, with the diffs of files. --yes runs the steps, and ends when a pod has
+started. If a step fails, everything is undone and all files are restored. After
+a power cut, --resume completes the install and --revert undoes it. A split
+snapshotter on which pods have started meanwhile stays until an uninstall.
 
 It refuses to restart the kubelet while an eviction threshold is met, because
 the kubelet would then reject its running pods. "cleave prune" makes room.
 
 --images and --containers each take an empty folder on another disk. The install
-moves images or writable layers there while containers keep running, and picks
-the mode in which every disk is watched. If the kubelet can't watch them all, it
-switches cleave's evictions on. An image disk from another node keeps its images.
+moves images or writable layers there while containers keep running. The kubelet
+watches every disk that pods write to, also without cleave. An image disk from
+another node keeps its images.
 
 In mode observe, and with --redirect, the kubelet is not changed. With
 --redirect containerd moves to another socket, and cleave listens on
@@ -47,8 +46,10 @@ containerd's. If containerd's socket can't be changed, as in k3s, the two
 sockets exchange their names. --snapshotter split sets up only the split
 snapshotter, after ` + "`cleave snapshotter init`" + `, and moves nothing.
 
-Run it again after a change of reclaim.leftovers, reclaim.hostFiles or
-memory.limit. It then only adapts the units, and restarts cleave.
+On an installed node it changes only what differs. So run it again to repair an
+install, to move to other disks, for another mode, or after a change of
+reclaim.leftovers, reclaim.hostFiles or memory.limit. Only an uninstall takes
+the disks, the split snapshotter or --redirect away.
 
 --offline is for images and user data. It writes the files and enables the
 units, but starts and checks nothing. When the node starts, a unit checks that
@@ -111,7 +112,7 @@ folder.`,
 		if err != nil {
 			return err
 		}
-		return showAndRun(cmd, in, plan, yes, *verbose)
+		return showAndRun(cmd, in, plan, in.Run, yes, *verbose)
 	}
 	return cmd
 }
@@ -146,7 +147,7 @@ func (s *settings) loadForInstall() (wanted, configured config.Config, _ error) 
 	if errors.Is(err, config.ErrMissing) {
 		configured, err = config.Default(), nil
 	}
-	return wanted, configured, err
+	return wanted, nodeinstall.WithLayout(configured, s.path), err
 }
 
 // ignorePressureFlag adds that flag, and returns a function that applies it.
@@ -160,33 +161,34 @@ func ignorePressureFlag(cmd *cobra.Command) func(*nodeinstall.Installer) {
 }
 
 func verboseFlag(cmd *cobra.Command) *bool {
-	return cmd.Flags().BoolP("verbose", "v", false, "also show the text of cleave's own units")
+	return cmd.Flags().BoolP("verbose", "v", false, "show each step, with the diffs of files")
 }
 
 // showAndRun prints a plan, and runs it with --yes.
-func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan, yes, verbose bool) error {
-	notes, refused := in.CheckSteps(cmd.Context(), plan.Steps)
+func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan, run func(context.Context, install.Plan) error, yes, verbose bool) error {
+	ctx, out := cmd.Context(), cmd.OutOrStdout()
+	notes, refused := in.CheckSteps(ctx, plan.Steps)
 	plan.Notes = append(plan.Notes, notes...)
-	write := plan.WriteBrief
+	var err error
 	if verbose {
-		write = plan.Write
+		err = plan.Write(out)
+	} else {
+		err = in.Summarize(ctx, out, plan)
 	}
-	if err := cmp.Or(write(cmd.OutOrStdout()), refused); err != nil {
+	if err := cmp.Or(err, refused); err != nil {
 		return sayDone(cmd, err)
 	}
 	if !yes {
-		_, err := fmt.Fprintln(cmd.OutOrStdout(), "Nothing was changed. Add --yes to run this.")
+		_, err := fmt.Fprintln(out, "Nothing was changed. Add --yes to run this.")
 		return err
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a step may end the pod or the session that shows the output
-	fmt.Fprintln(cmd.OutOrStdout(), "\nRunning these steps:")
-	err := in.Run(cmd.Context(), plan)
-	for _, note := range plan.Notes {
-		if err == nil && strings.HasPrefix(note, nodeinstall.Warning) { // the steps have pushed it off the screen
-			fmt.Fprintln(cmd.OutOrStdout(), note+".")
-		}
+	fmt.Fprintln(out, "\nRunning these steps:")
+	if err := sayDone(cmd, run(ctx, plan)); err != nil {
+		return err
 	}
-	return sayDone(cmd, err)
+	_, err = fmt.Fprint(out, nodeinstall.Warnings(plan), in.Where(ctx)) // the steps have pushed the warnings off the screen
+	return err
 }
 
 // sayDone ends the output of a run.

@@ -11,12 +11,15 @@ import (
 // mountDisksCommand reads no configuration, so that a fault there can't keep containerd from starting.
 func mountDisksCommand() *cobra.Command {
 	var stateDir string
-	var free bool
+	var free, detach bool
 	cmd := &cobra.Command{
 		Use:   systemd.DisksCommand,
 		Short: "Mount containerd's folders from other disks; its unit runs this before each start",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if detach {
+				return nodeinstall.DetachDisks(stateDir)
+			}
 			if free {
 				return nodeinstall.FreeOldDisk(cmd.Context(), stateDir, cmd.OutOrStdout())
 			}
@@ -25,5 +28,6 @@ func mountDisksCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&stateDir, "state-dir", config.Default().StateDir, "cleave's state `folder`")
 	cmd.Flags().BoolVar(&free, "free", false, "instead, delete the old copies as the containers that use them end")
+	cmd.Flags().BoolVar(&detach, "detach", false, "instead, end the mounts from disks that were unmounted, unless containerd runs")
 	return cmd
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
@@ -149,6 +150,9 @@ func (s *settings) load() (config.Config, error) {
 		return config.Config{}, err
 	}
 	s.override(&cfg)
+	if !named {
+		cfg = install.WithLayout(cfg, path)
+	}
 	if err := cfg.Validate(); err != nil {
 		return config.Config{}, fmt.Errorf("configuration with flags applied: %w", err)
 	}

@@ -18,10 +18,12 @@ func uninstallCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove cleave from this node and restore all files",
-		Long: `Show what ` + "`cleave install`" + ` did and the steps to undo it. --yes runs them: first
-the kubelet is connected to the runtime again, then cleave stops. In files that
-were edited since the install, only the kubelet's endpoint is restored. Like the
-install, it does not restart a working kubelet while an eviction threshold is met.
+		Long: `Show what it takes to undo ` + "`cleave install`" + `. --yes does it: first the kubelet is
+connected to the runtime again, then cleave stops, and at the end a pod has to
+start. In files that were edited since the install, only the kubelet's endpoint
+is restored. It refuses while containerd's own files have copies of cleave's
+settings, and names their lines. Like the install, it does not restart a working
+kubelet while an eviction threshold is met.
 
 It refuses while a container uses the split snapshotter, and deletes that
 snapshotter's image layers through containerd. --restart-pods is for the pods
@@ -103,7 +105,7 @@ not create.`,
 				plan.Notes = append(plan.Notes, note)
 			}
 		}
-		if err := showAndRun(cmd, in, plan, yes, *verbose); err != nil || !purge || !yes {
+		if err := showAndRun(cmd, in, plan, in.Uninstall, yes, *verbose); err != nil || !purge || !yes {
 			return err
 		}
 		return in.Purge(cmd.Context(), false)

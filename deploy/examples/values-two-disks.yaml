@@ -1,6 +1,6 @@
 # Nodes with a second disk for writable layers, mounted at /mnt/scratch with project quota.
 nodeSelector: {example.com/scratch-disk: "true"}
-roots: {containers: /mnt/scratch}
+disks: {containers: /mnt/scratch}
 reclaim: true
 evict: true
 limits: {writableLayer: 20Gi, fromPods: true}

@@ -32,18 +32,25 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if and $v.evict (not $v.reclaim) }}{{ fail "evict needs reclaim: set both" }}{{ end -}}
 {{- if and $v.redirect (eq $v.mode "crio") }}{{ fail "mode crio changes the kubelet's endpoint, and redirect keeps it: choose one" }}{{ end -}}
 {{- $config := dict "version" 1 "mode" $v.mode "reclaim" (dict "enabled" $v.reclaim "evict" $v.evict) -}}
+{{- /* The values of an older release, with --reuse-values, lack the key. */ -}}
+{{- $disks := $v.disks | default dict -}}
+{{- $roots := $v.roots -}}
+{{- if or $disks.images $disks.containers -}}
+{{- range $kind, $root := $v.roots }}{{ if and $root (ne $root (get $disks $kind)) }}{{ fail (printf "disks takes the place of roots: unset roots.%s, or give disks.%s the same folder" $kind $kind) }}{{ end }}{{ end -}}
+{{- $roots = ternary dict $disks (eq (toString $disks.images) (toString $disks.containers)) -}}
+{{- end -}}
 {{- $limited := or $v.limits.fromPods (ne (toString $v.limits.writableLayer) "0") -}}
 {{- if not (include "cleave.proxy" .) -}}
-{{- $needProxy := dict "roots" (or $v.roots.images $v.roots.containers) "redirect" $v.redirect "mode=crio" (eq $v.mode "crio") "limits" $limited "config.snapshotter" $v.config.snapshotter "config.limits" $v.config.limits -}}
+{{- $needProxy := dict "disks" (or $disks.images $disks.containers) "roots" (or $v.roots.images $v.roots.containers) "redirect" $v.redirect "mode=crio" (eq $v.mode "crio") "limits" $limited "config.snapshotter" $v.config.snapshotter "config.limits" $v.config.limits -}}
 {{- range $name, $set := $needProxy }}{{ if $set }}{{ fail (printf "the value %s needs the proxy: unset it, or set proxy=true" $name) }}{{ end }}{{ end -}}
 {{- if $v.uninstall }}{{ fail "proxy=false already takes the proxy off the nodes, and `helm uninstall` removes the rest: unset uninstall" }}{{ end -}}
 {{- end -}}
-{{- if or $v.roots.images $v.roots.containers -}}
-{{- $images := $v.roots.images | default "/var/lib/cleave-images" -}}
-{{- $containers := $v.roots.containers | default "/var/lib/cleave-containers" -}}
+{{- if or $roots.images $roots.containers -}}
+{{- $images := $roots.images | default "/var/lib/cleave-images" -}}
+{{- $containers := $roots.containers | default "/var/lib/cleave-containers" -}}
 {{- $_ := set $config "snapshotter" (dict "imageRoot" $images "containerRoot" $containers "projectQuota" $limited) -}}
 {{- $_ := set $config "limits" $v.limits -}}
-{{- else if $limited }}{{ fail "limits need the split snapshotter: set roots" }}{{ end -}}
+{{- else if $limited }}{{ fail "limits need images and writable layers apart: set disks.images or disks.containers" }}{{ end -}}
 {{- if hasKey $v.config "mode" }}{{ fail "set mode, not config.mode" }}{{ end -}}
 {{ mergeOverwrite $config (deepCopy $v.config) | toYaml }}
 {{- end }}

@@ -5,7 +5,7 @@ without a cluster, so `helm template` and the tools that apply its output get no
 */ -}}
 {{- $v := .Values -}}
 {{- $config := include "cleave.config" . -}}
-{{- if and (ne (toString $v.checkConfig) "false") (not $v.uninstall) (or $v.config $v.roots.images $v.roots.containers) -}}
+{{- if and (ne (toString $v.checkConfig) "false") (not $v.uninstall) (or $v.config (fromYaml $config).snapshotter) -}}
 {{- $running := dig "data" "config.yaml" "" (lookup "v1" "ConfigMap" .Release.Namespace "cleave") -}}
 {{- if and (ne (trim $running) (trim $config)) (lookup "v1" "Namespace" "" "kube-system") }}
 # Without a class of its own the Job's pod could preempt others.

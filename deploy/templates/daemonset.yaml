@@ -58,7 +58,14 @@ spec:
             {{- if .Values.redirect }}
             - --redirect
             {{- end }}
-            {{- if or .Values.roots.images .Values.roots.containers }}
+            {{- $disks := .Values.disks | default dict }}
+            {{- with $disks.images }}
+            - {{ printf "--images=%s" . | quote }}
+            {{- end }}
+            {{- with $disks.containers }}
+            - {{ printf "--containers=%s" . | quote }}
+            {{- end }}
+            {{- if and (or .Values.roots.images .Values.roots.containers) (not (or $disks.images $disks.containers)) }}
             - --snapshotter=split
             {{- end }}
             {{- with .Values.containerd.path }}

@@ -31,6 +31,8 @@ type life struct {
 	forms  []form
 	spec   nodeSpec
 	events []event
+	// first, unless nil, happens before the node has pods.
+	first func(lifeNode)
 }
 
 // mostNodes is how many nodes run at once. They mostly wait.
@@ -51,29 +53,48 @@ func TestDiskLife(t *testing.T) {
 	all := []form{imagesApart, bothApart, layersApart}
 	// Below the threshold these have room for two passes of the kubelet.
 	large := nodeSpec{rootMiB: 12 << 10, diskMiB: 12 << 10}
+	medium := nodeSpec{rootMiB: 4 << 10, diskMiB: 4 << 10}
 	running := semaphore.NewWeighted(mostNodes)
 	var lives sync.WaitGroup
 	defer lives.Wait()
 	for _, l := range []life{
-		{"images", all[:2], nodeSpec{}, []event{
+		{name: "images", forms: all[:2], events: []event{
 			{"six releases, with a small root disk", func(n lifeNode) []string { return n.rollOut(releases) }},
 			{"the image disk is full", lifeNode.fillImageDisk},
 		}},
-		{"new-kubelet", all[:1], nodeSpec{}, []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
-		{"losses", all, nodeSpec{}, []event{
+		{name: "new-kubelet", forms: all[:1], events: []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
+		{name: "losses", forms: all, events: []event{
 			{"the disk is copied to a larger one", func(n lifeNode) []string { return n.copyDisk(releases[0]) }},
 			{"the disk is mounted late", func(n lifeNode) []string { return n.mountLate(releases[0]) }},
 			{"the disk comes back empty", func(n lifeNode) []string { return n.loseDisk(releases[0]) }},
 			{"the way back", func(n lifeNode) []string { return n.goBack(releases[0]) }},
 		}},
-		{"small-writer", all[:1], nodeSpec{rootMiB: 50 << 10, diskMiB: 50 << 10}, []event{{"a pod writes 4 MiB a second near the threshold", lifeNode.creep}}},
-		{"writer", all, large, []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16, 3200, 0) }}}},
-		{"host-writer", all[:1], large, []event{{"a pod writes 800 MiB, and the host fills the disk", lifeNode.burstThenFill}}},
-		{"fast-writer", all, large, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48, 2500, 1) }}}},
-		{"returning-writer", all[:1], large, []event{{"each pod of a Deployment writes 1.6 GiB at once", func(n lifeNode) []string {
+		{name: "small-writer", forms: all[:1], spec: nodeSpec{rootMiB: 50 << 10, diskMiB: 50 << 10}, events: []event{{"a pod writes 4 MiB a second near the threshold", lifeNode.creep}}},
+		{name: "writer", forms: all, spec: large, events: []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16, 3200, 0) }}}},
+		{name: "host-writer", forms: all[:1], spec: large, events: []event{{"a pod writes 800 MiB, and the host fills the disk", lifeNode.burstThenFill}}},
+		{name: "fast-writer", forms: all, spec: large, events: []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48, 2500, 1) }}}},
+		{name: "returning-writer", forms: all[:1], spec: large, events: []event{{"each pod of a Deployment writes 1.6 GiB at once", func(n lifeNode) []string {
 			return n.deployWriters(1, "sleep 1; fallocate -l 1600M /model; "+idle)
 		}}}},
-		{"two-writers", all[:1], large, []event{{"two pods write 32 MiB a second each", func(n lifeNode) []string { return n.deployWriters(2, writes(32)) }}}},
+		{name: "two-writers", forms: all[:1], spec: large, events: []event{{"two pods write 32 MiB a second each", func(n lifeNode) []string { return n.deployWriters(2, writes(32)) }}}},
+		{name: "rejoin", forms: []form{imagesApart, layersApart, threeDisks}, spec: medium, first: lifeNode.rejoin, events: []event{
+			{"after a new join, the disk of images fills", func(n lifeNode) []string { return n.fillWithImages(releases[:3]) }},
+			{"after a new join, a pod writes without end", lifeNode.fillLayer},
+		}},
+		{name: "bypass", forms: []form{imagesApart, imagesInCRI, layersApart}, spec: medium, events: []event{{"during a bypass, a pod writes without end", lifeNode.fillLayerInBypass}}},
+		{name: "mode-cri", forms: []form{imagesInCRI, layersApart, threeDisks}, spec: medium, events: []event{
+			{"the disk of images fills", func(n lifeNode) []string { return n.fillWithImages(releases[:3]) }},
+			{"a pod writes without end", lifeNode.fillLayer},
+		}},
+		{name: "habits", forms: all, events: []event{
+			{"containerd's root is renamed", lifeNode.renameRoot},
+			{"an image is imported", func(n lifeNode) []string { return n.importImage(releases[0]) }},
+			{"cleave's configuration is overwritten", lifeNode.overwriteConfig},
+			{"cleave's program is broken", lifeNode.breakProgram},
+			{"containerd's root is emptied", lifeNode.emptyRoot},
+			{"the disk is unmounted for a check", lifeNode.unmountDisk},
+		}},
+		{name: "healing", forms: all, first: lifeNode.keepLeases, events: []event{{"one boot has an empty disk", lifeNode.bootOnceWithEmptyDisk}}},
 	} {
 		nodes := int64(1 + len(l.forms))
 		must(t, running.Acquire(t.Context(), nodes))
@@ -93,6 +114,9 @@ func (b lifeBed) live(t *testing.T, l life) {
 	sideBySide(append([]form{plainMount}, l.forms...), func(_ int, f form) {
 		t.Run(f.name, func(t *testing.T) {
 			n := b.join(t, l.name+"-"+f.name, f, l.spec)
+			if l.first != nil {
+				l.first(n)
+			}
 			for _, name := range bystanders {
 				n.create(name, kubeadm.Busybox, corev1.PullIfNotPresent, appends)
 			}

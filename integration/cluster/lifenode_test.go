@@ -38,6 +38,9 @@ var (
 	imagesApart = form{"images", "--images " + secondDisk}
 	bothApart   = form{"both", "--images " + secondDisk + " --containers " + secondDisk}
 	layersApart = form{"containers", "--containers " + secondDisk}
+	// imagesInCRI is what a node with Falco gets.
+	imagesInCRI = form{"images-cri", "--mode cri --images " + secondDisk}
+	threeDisks  = form{"three", "--images /disks/larger --containers " + secondDisk}
 )
 
 func (f form) mountpoint() string {

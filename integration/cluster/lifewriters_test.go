@@ -12,9 +12,11 @@ import (
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 )
 
+func (f form) writesToRoot() bool { return f == imagesApart || f == imagesInCRI }
+
 // leaveForLayers fills the disk of writable layers until so many MiB are free.
 func (n lifeNode) leaveForLayers(mib int) {
-	if n.form == imagesApart {
+	if n.form.writesToRoot() {
 		n.leave("/", mib)
 	} else {
 		n.leave("/disks/a", mib)
@@ -23,7 +25,7 @@ func (n lifeNode) leaveForLayers(mib int) {
 
 // leaveAboveThreshold is leaveForLayers for an amount above the kubelet's threshold: that of nodefs, or of imagefs.
 func (n lifeNode) leaveAboveThreshold(mib int) {
-	if n.form == imagesApart {
+	if n.form.writesToRoot() {
 		n.leaveForLayers(n.mib("size", "/")/10 + mib)
 	} else {
 		n.leaveForLayers(n.mib("size", "/disks/a")*15/100 + mib)

@@ -43,6 +43,26 @@ func TestMove(t *testing.T) {
 	each("released", []form{imagesApart, layersApart}, func(t *testing.T, f form) {
 		b.boot(t, "released-"+f.name, f, nodeSpec{}).moveReleased(used)
 	})
+	each("upgraded", append(two, layersApart), func(t *testing.T, f form) { b.boot(t, "upgraded-"+f.name, f, nodeSpec{}).upgradeMoved(used) })
+	each("plan", []form{imagesApart}, func(t *testing.T, f form) {
+		n := b.boot(t, "plan-"+f.name, f, nodeSpec{})
+		must(t, n.Join(t.Context()))
+		n.warnsOfFstab()
+		n.plansForAPerson()
+	})
+	each("outcome", []form{imagesApart, {"redirect", "--redirect"}}, func(t *testing.T, f form) {
+		n := b.boot(t, "outcome-"+f.name, f, nodeSpec{})
+		must(t, n.Join(t.Context()))
+		if f == imagesApart {
+			n.rollsBackWithoutAPod()
+		}
+		n.install()
+		if f != imagesApart {
+			n.passesHangupOn()
+		}
+		n.uninstallsAfterMigrate()
+	})
+	each("changed", []form{imagesApart}, func(t *testing.T, f form) { b.boot(t, "changed-"+f.name, f, nodeSpec{}).changesInPlace(used) })
 	each("mistyped", two, func(t *testing.T, f form) {
 		n := b.boot(t, "mistyped-"+f.name, f, nodeSpec{})
 		must(t, n.Join(t.Context()))
@@ -61,7 +81,7 @@ func TestMove(t *testing.T) {
 	each("bypassed", []form{imagesApart}, func(t *testing.T, f form) {
 		n := b.join(t, "bypassed-"+f.name, f, nodeSpec{})
 		n.sh("cleave bypass")
-		n.says("cleave doctor", `fail +mode crio +the pass-through[^\n]*\n?[^\n]*cleave bypass --off`)
+		n.says("cleave doctor", `warn +mode crio +the pass-through[^\n]*\n?[^\n]*cleave bypass --off`)
 		n.sh("systemctl kill -s STOP cleave-snapshotter")
 		n.says("cleave status | head -1", "^STOP .*snapshotter does not answer")
 		n.sh("systemctl kill -s CONT cleave-snapshotter; cleave bypass --off")

@@ -49,8 +49,8 @@ func TestTheLineOfAKubeletWithOneDisk(t *testing.T) {
 	t.Parallel()
 	for one, want := range map[bool]State{false: Tight, true: Short} {
 		facts := oneDisk()
-		if facts.Kubelet.OneDisk = one; Of(facts)[0].State != want {
-			t.Errorf("with OneDisk %t: %+v", one, Of(facts))
+		if facts.Kubelet.ImagesUnwatched = one; Of(facts)[0].State != want {
+			t.Errorf("with ImagesUnwatched %t: %+v", one, Of(facts))
 		}
 	}
 }

@@ -30,8 +30,9 @@ type Kubelet struct {
 	Assumed    bool
 	// SeesContainerFS says that it tells the disk of writable layers from that of images.
 	SeesContainerFS bool
-	// OneDisk says that it takes its own disk for the only one, and so applies all thresholds to that.
-	OneDisk bool
+	// ImagesUnwatched says that it takes the disk of the writable layers for that of the images too, and so applies the
+	// thresholds of imagefs there.
+	ImagesUnwatched bool
 }
 
 // DefaultThresholds are a kubelet's thresholds for disks without any setting.

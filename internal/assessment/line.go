@@ -63,10 +63,14 @@ func (f Filesystem) Disk(k Kubelet, inodes bool) Disk {
 			d.Signal, d.Assumed = signalOf(role, inodes), k.Assumed
 		}
 	}
-	d.Watched = k.Found && (has(nodeFS) || !k.OneDisk && (has(imageFS) || has(containerFS) && k.SeesContainerFS))
+	takenForImages := has(imageFS)
+	if k.ImagesUnwatched {
+		takenForImages = has(containerFS)
+	}
+	d.Watched = k.Found && (has(nodeFS) || takenForImages || has(containerFS) && k.SeesContainerFS)
 	for _, t := range k.Thresholds {
 		role := roleOf(t.Signal)
-		if t.Inert || t.Signal != signalOf(role, inodes) || !has(role) && !(k.OneDisk && role == imageFS && has(nodeFS)) {
+		if t.Inert || t.Signal != signalOf(role, inodes) || !has(role) && !(role == imageFS && takenForImages) {
 			continue
 		}
 		least := t.Value.Of(seen.Capacity)

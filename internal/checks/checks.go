@@ -28,6 +28,7 @@ import (
 	"github.com/cleave-cri/cleave/proxy/criocompat/nriplugin"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/systemd"
 )
 
 // askTimeout bounds a question to the runtime or to the running cleave.
@@ -108,6 +109,10 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		if r.Check == "mode crio" && cfg.Mode == config.ModeCRIO && passesThrough(ctx, own) {
 			r = doctor.Failed("the pass-through serves in place of cleave, so the kubelet does not see its disks and evicts nothing for them",
 				"run `cleave bypass --off`, and restart the kubelet if it has started meanwhile; `journalctl -u cleave` says why cleave has stopped")
+			if _, err := os.Stat(systemd.DivertDropIn); err == nil {
+				r = doctor.Warned("the pass-through serves in place of cleave, so the kubelet is connected to containerd and sees one disk",
+					"run `cleave bypass --off`; `journalctl -u cleave` says why cleave has stopped")
+			}
 			r.Check = "mode crio"
 		}
 		saysFiguresArrive := r.Check == "mode crio" && cfg.Mode == config.ModeCRIO && r.Level == doctor.Pass

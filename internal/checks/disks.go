@@ -52,6 +52,9 @@ func installedDisksChecks(ctx context.Context, cfg config.Config) []doctor.Check
 		result = doctor.Failed("no pod can start: "+why, "do that, and check again")
 	} else if lacks, command := disks.Weakness(); lacks != "" {
 		result = doctor.Warned(lacks, "run `"+command+"`; no container restarts")
+	} else if aside := disks.Aside(); len(aside) > 0 {
+		result = doctor.Warned("the files of containers outside Kubernetes are set aside in "+strings.Join(aside, " and ")+", because their records are on another disk",
+			"boot with that disk, and they come back; or copy what you need from there, and delete the rest")
 	} else {
 		return nil
 	}

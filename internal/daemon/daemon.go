@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/daemon/handover"
 	"github.com/cleave-cri/cleave/internal/daemon/reclaiming"
 	"github.com/cleave-cri/cleave/internal/daemon/supervision"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/lib/statefile"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/upstream"
@@ -88,7 +89,7 @@ type process struct {
 	inspector *inspect.Inspector
 	crio      *crio.Mode          // nil in other modes
 	limits    *limits.Controller  // nil where none are kept
-	reclaim   *reclaiming.Service // nil where that is not configured, except in mode crio
+	reclaim   *reclaiming.Service // nil where that is not configured, except in mode crio and with two disks
 	// loops run until their context ends. diskLoops do too, unless they hang on a disk.
 	loops, diskLoops []func(context.Context)
 }
@@ -362,6 +363,7 @@ func (p *process) waitForEnd(ctx, work context.Context) (grace time.Duration, _ 
 		case told := <-p.succession.requests:
 			tell = func(o outcome) { told <- o }
 		case <-p.opt.Handover:
+			p.passOnHangup(ctx)
 		}
 		if err := ctx.Err(); err != nil {
 			tell(outcome{err: err})
@@ -376,6 +378,16 @@ func (p *process) waitForEnd(ctx, work context.Context) (grace time.Duration, _ 
 		close(p.succession.handedOver)
 		p.giveUpLock()
 		return handoverGrace, successor
+	}
+}
+
+// passOnHangup gives containerd a SIGHUP that may have been meant for it.
+func (p *process) passOnHangup(ctx context.Context) {
+	switch sent, err := install.PassOnHangup(ctx, p.cfg.Runtime.Endpoint.Path()); {
+	case err != nil:
+		p.log.Warn("SIGHUP was not passed on to containerd; if it was meant to read a new configuration, restart it", zap.Error(err))
+	case sent:
+		p.log.Info("passed SIGHUP on to containerd, whose configuration has changed since its start")
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path/filepath"
 
+	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
@@ -15,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/daemon/reclaiming"
 	"github.com/cleave-cri/cleave/internal/evict/pins"
 	"github.com/cleave-cri/cleave/internal/evict/settle"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
@@ -26,6 +28,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
+	"github.com/cleave-cri/cleave/proxy/h2relay"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -81,17 +84,24 @@ func (p *process) proxyConfig() (proxy.Config, error) {
 			return c, err
 		}
 		facts, p.inspector.ImagesUnwatched = p.crio.Source(), p.crio.ImagesUnwatched
-		if p.reclaim == nil {
-			p.reclaim = reclaiming.ForCRIO(p.reclaimOptions(store), &c)
-			p.inspector.ForCRIO = p.reclaim
-		}
 	case config.ModeCRI:
+	}
+	apart := install.Apart(p.cfg)
+	if p.reclaim == nil && (p.crio != nil || apart) {
+		p.reclaim = reclaiming.Passive(p.reclaimOptions(store), &c)
+		p.inspector.Passive = p.reclaim
+	}
+	if apart {
+		p.reclaim.AlsoWhileBypassed(reader)
+		p.loops = append(p.loops, func(ctx context.Context) { install.DropOverlayCopies(ctx, p.cfg, p.upstream, p.log.Named("images")) })
 	}
 	for method, fn := range diskstats.Rewrites(facts) {
 		c.Interceptors[method] = fn
 	}
 	if p.crio != nil {
 		p.crio.Configure(&c)
+	} else {
+		p.leaveDisksToKubelet(&c)
 	}
 	p.openLimits(&c)
 	p.openNeedPull(&c)
@@ -99,6 +109,34 @@ func (p *process) proxyConfig() (proxy.Config, error) {
 	p.openSettler(&c)
 	p.openPins(&c)
 	return c, nil
+}
+
+// leaveDisksToKubelet lets the kubelet have containerd's own answer about its disks, where that names the disk of the writable
+// layers. It reads only the filesystem of images, and would rank pods by that. Other callers get both disks.
+func (p *process) leaveDisksToKubelet(c *proxy.Config) {
+	const method = runtimeapi.ImageService_ImageFsInfo_FullMethodName
+	correct := c.Interceptors[method]
+	c.Interceptors[method] = func(ctx context.Context, answer []byte) ([]byte, error) {
+		if p.cfg.Snapshotter.Enabled() && namesRoot(answer, p.cfg.Snapshotter.ContainerRoot) && p.isKubelet(h2relay.OriginOf(ctx).PID) {
+			return nil, nil
+		}
+		return correct(ctx, answer)
+	}
+}
+
+// namesRoot reports whether an answer of ImageFsInfo has a folder as the filesystem of images.
+func namesRoot(answer []byte, root string) bool {
+	var info runtimeapi.ImageFsInfoResponse
+	if proto.Unmarshal(answer, &info) != nil || len(info.GetImageFilesystems()) == 0 {
+		return false
+	}
+	return filepath.Clean(info.GetImageFilesystems()[0].GetFsId().GetMountpoint()) == filepath.Clean(root)
+}
+
+// isKubelet also knows one that has just started: it keeps its first answer for good. A caller that is not known may be one.
+func (p *process) isKubelet(pid int) bool {
+	known := p.node.Settings()
+	return pid == 0 || known != nil && known.PID == pid || install.RunsKubelet(pid)
 }
 
 // openInspector creates the inspector, and has it run beside the observer.
@@ -126,7 +164,7 @@ func (p *process) reclaimOptions(store *snapshot.Cache) reclaiming.Options {
 	return reclaiming.Options{
 		Config: p.cfg, Node: p.node, Observer: p.observer, Runtime: p.upstream, Store: store, StateLocked: p.lock != nil, StartedAt: p.startedAt,
 		Note: in.Note, ImagesDeleted: in.Unpullable.Refresh, Describer: in, Log: p.log.Named("reclaim"),
-		ImagesUnwatched: func() bool { return p.crio != nil && p.crio.ImagesUnwatched() },
+		ImagesUnwatched: func() bool { return p.observer.State().ImagesUnwatched() || p.crio != nil && p.crio.ImagesUnwatched() },
 	}
 }
 

@@ -18,7 +18,6 @@ import (
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
-	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
@@ -34,9 +33,9 @@ func distributions() (out []distribution) {
 	return out
 }
 
-// runsKubelet reports whether a process is a kubelet or has one inside: in k3s it is k3s itself, in
+// RunsKubelet reports whether a process is a kubelet or has one inside: in k3s it is k3s itself, in
 // microk8s all of Kubernetes.
-func runsKubelet(pid int) bool {
+func RunsKubelet(pid int) bool {
 	return slices.ContainsFunc([]string{"kubelet", "k3s-server", "k3s-agent", "k3s", "kubelite"}, process.ProgramOf(pid).Is)
 }
 
@@ -86,7 +85,7 @@ func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 			f.unknown = err.Error()
 		}
 		for _, c := range callers {
-			if runsKubelet(c.PID) {
+			if RunsKubelet(c.PID) {
 				f.service = serviceOf(c.PID)
 			}
 		}
@@ -140,11 +139,8 @@ func serviceOf(pid int) string {
 }
 
 // fixed plans how cleave takes the place of a containerd that can't be moved.
-func (i *Installer) fixed(o Options, f fixedRuntime, w *install.Wish) error {
-	switch {
-	case o.Mode == config.ModeCRIO:
-		return errors.New("--redirect keeps the kubelet's endpoint, but mode crio needs " + crioEndpoint + ": use another mode, or leave --redirect out")
-	case o.Split:
+func (i *Installer) fixed(to wanted, f fixedRuntime, w *install.Wish) error {
+	if to.split {
 		return fmt.Errorf("another program generates the configuration of the containerd on %s. Install cleave without --snapshotter, "+
 			"then add the output of `cleave containerd-config` to that program's template", f.Socket)
 	}
@@ -154,17 +150,15 @@ func (i *Installer) fixed(o Options, f fixedRuntime, w *install.Wish) error {
 	}
 	behind := inplace.Behind(f.Socket)
 	moved := i.cfg
-	moved.Mode, moved.Listen.Endpoint, moved.Runtime.Endpoint = o.Mode, config.Endpoint(own), config.Endpoint(behind)
+	moved.Listen.Endpoint, moved.Runtime.Endpoint = config.Endpoint(own), config.Endpoint(behind)
 	if err := moved.Validate(); err != nil {
 		return fmt.Errorf("the resulting configuration is invalid: %w", err)
 	}
-	w.Place = &install.Place{Socket: f.Socket, Behind: behind, Kubelet: f.service}
-	if f.NodeFS != "" && i.cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS {
-		w.Place.NodeFS = f.NodeFS
+	place := install.Place{Socket: f.Socket, Behind: behind, Kubelet: f.service}
+	if i.cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS {
+		place.NodeFS = f.NodeFS
 	}
-	// A pass-through runs beside the runtime, which has its own name back then.
-	w.Runtime = f.Socket
-	w.Setting = systemd.Setting{Listen: own, Place: f.Socket, Behind: behind, Program: w.Executable}
+	takePlace(place, own, w)
 	setter := cmp.Or(f.Name, "its command line")
 	if f.parent != "" && f.parent != "systemd" {
 		setter = f.parent
@@ -202,7 +196,7 @@ func leadsToCleave(place, own string) func(context.Context) error {
 			return nil // the kernel can't report it: the plan says so
 		}
 		for _, c := range callers {
-			if runsKubelet(c.PID) {
+			if RunsKubelet(c.PID) {
 				return fmt.Errorf("%s (pid %d) is connected to the runtime, bypassing cleave", c.Name, c.PID)
 			}
 		}

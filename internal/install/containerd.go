@@ -5,12 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/cleave-cri/cleave/internal/evict/admission"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
+	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
@@ -59,26 +64,27 @@ func commandOf(shown string) (program string, args []string) {
 	return program, args
 }
 
-// readsDropIns returns an error if containerd's main file was rewritten since an install and no
-// longer imports its drop-in.
-func (n node) readsDropIns(ctx context.Context, r transaction.Record, named ctdconfig.Target) error {
-	for _, s := range r.Steps {
-		if s.Edit == nil || !slices.Contains([]string{filepath.Base(ctdconfig.DefaultDropIn), filepath.Base(ctdconfig.DefaultRedirect)}, filepath.Base(s.Edit.Path)) {
-			continue
-		}
-		target, err := n.containerd(ctx, named)
-		if err != nil {
-			return err
-		}
-		unread, err := ctdconfig.Unread(target.MainFile, s.Edit.Path)
-		if err != nil {
-			return err
-		}
-		if unread != "" {
-			return fmt.Errorf("%w, but %s\nThen restart containerd, which may restart the kubelet. %s", install.ErrInstalled, unread, admission.Caveat)
+// containerdOf is [node.containerd] for an install. It returns an error if containerd's main file was rewritten since an earlier
+// one and no longer imports cleave's drop-ins, which none of cleave's files can repair.
+func (i *Installer) containerdOf(ctx context.Context, target ctdconfig.Target, has present) (_ ctdconfig.Target, err error) {
+	if has.place != nil {
+		return target, nil
+	}
+	if i.offline == nil {
+		if target, err = i.node.containerd(ctx, target); err != nil {
+			return target, err
 		}
 	}
-	return nil
+	for _, dropIn := range append(editedAll(has.record.Steps, ctdconfig.DefaultRedirect), editedAll(has.record.Steps, ctdconfig.DefaultDropIn)...) {
+		unread, err := ctdconfig.Unread(target.MainFile, dropIn)
+		if err != nil {
+			return target, err
+		}
+		if unread != "" {
+			return target, fmt.Errorf("%w, but %s\nThen restart containerd, which may restart the kubelet. %s", install.ErrInstalled, unread, admission.Caveat)
+		}
+	}
+	return target, nil
 }
 
 // servable returns why containerd must not be restarted: with its files as they are, or as they
@@ -103,6 +109,9 @@ func (n node) servable(ctx context.Context, steps []transaction.Step) error {
 	}
 	if !restarts || target.Containerd == "" {
 		return nil
+	}
+	if err := ctdconfig.Mentions(target); err != nil {
+		return fmt.Errorf("%w\nThese are copies of cleave's settings, as `containerd config migrate` makes them. Change them first; that needs no restart", err)
 	}
 	_, err = ctdconfig.Servable(ctx, target)
 	return err
@@ -145,4 +154,26 @@ func editedAll(steps []transaction.Step, usual string) (paths []string) {
 		}
 	}
 	return paths
+}
+
+// PassOnHangup sends SIGHUP to the containerd behind cleave, if its configuration has changed since its start. Tools such as
+// NVIDIA's make containerd restart by sending that signal to the process that answers on its socket, which is cleave after an
+// install with --redirect.
+func PassOnHangup(ctx context.Context, runtimeSocket string) (sent bool, _ error) {
+	if runtimeSocket != inplace.Behind(runtimeSocket) {
+		return false, nil
+	}
+	socket, err := os.Stat(runtimeSocket) // containerd creates it at each start
+	pid := unixsock.Listener(ctx, runtimeSocket)
+	if err != nil || pid == 0 {
+		return false, nil // then it reads its files when it starts
+	}
+	mainFile := cmp.Or(ctdconfig.MainFileOf(process.ProgramOf(pid).Args), ctdconfig.DefaultMainFile)
+	if serviceOf(pid) != containerdUnit {
+		return false, fmt.Errorf("only %s is known to start again after that signal", containerdUnit)
+	}
+	if changed, err := ctdconfig.ChangedSince(mainFile, socket.ModTime()); err != nil || !changed {
+		return false, err
+	}
+	return true, syscall.Kill(pid, syscall.SIGHUP)
 }

@@ -11,12 +11,14 @@ import (
 	"os/exec"
 	"time"
 
+	contentapi "github.com/containerd/containerd/api/services/content/v1"
+
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
-	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
 const (
@@ -76,7 +78,10 @@ func (n node) freeOldDisk(ctx context.Context, l disks.Layout) error {
 	if l.Split() { // containerd keeps the layers below running containers until those are removed
 		err = errors.Join(err, n.withStore(func(s *store) error {
 			ctx := withNamespace(ctx, l.Namespace)
-			return errors.Join(s.unlabel(ctx, "overlayfs", ctdconfig.Snapshotter), s.collect(ctx))
+			moved := func(info *contentapi.Info) bool {
+				return info.GetLabels()[inventory.SnapshotLabel+ctdconfig.Snapshotter] != ""
+			}
+			return errors.Join(s.unlabel(ctx, "overlayfs", moved), s.collect(ctx))
 		}))
 	}
 	return errors.Join(err, freeLater(ctx, d))
@@ -91,6 +96,7 @@ func freeLater(ctx context.Context, d disks.Node) error {
 	if err != nil {
 		return err
 	}
+	program = cmp.Or(unitsProgram(), program) // the chart runs a copy, which it moves afterwards
 	out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--no-block", "--collect", "--unit="+freeUnit, "--description=Delete the old copies of containerd's files",
 		program, systemd.DisksCommand, "--free", "--state-dir="+d.StateDir).CombinedOutput()
 	if err != nil {
@@ -109,41 +115,6 @@ func FreeOldDisk(ctx context.Context, stateDir string, out io.Writer) error {
 		}
 		if !wait.For(ctx, freeEvery, nil) {
 			break
-		}
-	}
-	return nil
-}
-
-// MountDisks is [disks.Node.Attach] under systemd.
-func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
-	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: stopSnapshotter}
-	recovered, err := d.Attach(ctx)
-	if err != nil {
-		return err
-	}
-	// Neither is a reason to keep containerd from starting.
-	if err := freeLater(ctx, d); err != nil {
-		fmt.Fprintln(out, err)
-	}
-	if recovered {
-		if err := startDependents(ctx); err != nil {
-			fmt.Fprintln(out, err)
-		}
-	}
-	return nil
-}
-
-// startDependents starts the enabled units that systemd has given up on at this boot: a kubelet that requires containerd, and a
-// cleave that requires the mount. The pass-through has taken its place, which shows the kubelet no disks.
-func startDependents(ctx context.Context) error {
-	found, _ := endpoint.Find("/") //nolint:errcheck // then it has the usual name
-	for _, unit := range []string{systemd.Service, cmp.Or(found.Service, "kubelet.service")} {
-		p, err := properties(ctx, unit, "UnitFileState", "ActiveEnterTimestampMonotonic")
-		if err == nil && p["UnitFileState"] == "enabled" && p["ActiveEnterTimestampMonotonic"] == "0" {
-			_, err = systemctl(ctx, install.VerbStart, "--no-block", unit)
-		}
-		if err != nil {
-			return err
 		}
 	}
 	return nil

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,19 +8,15 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/crio"
-	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
-	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
 // The roots of the split snapshotter that stay on the node's own disk, as in the Helm chart.
@@ -30,84 +25,63 @@ const defaultImages, defaultContainers = "/var/lib/cleave-images", "/var/lib/cle
 // plainPath matches the paths that unit files, YAML and the options of overlayfs all take literally.
 var plainPath = regexp.MustCompile(`^(/[A-Za-z0-9._-]+)+$`)
 
-// plannedMove is a move of containerd's files that the node can make.
-type plannedMove struct {
-	install.Disks
-	notes []string
-}
-
-// planMove checks the folders in the options, and sets the mode and the snapshotter for them. It returns nil if the node has
-// them already. installed is nil on a node without cleave.
-func (i *Installer) planMove(ctx context.Context, o *Options, installed *transaction.Record) (*plannedMove, error) {
-	if filepath.Clean(o.ConfigPath) != config.DefaultPath {
-		return nil, fmt.Errorf("the units read %s: move the configuration there, and leave --config out", config.DefaultPath)
-	}
-	l, err := i.layoutFor(ctx, *o)
-	if err != nil {
-		return nil, err
-	}
-	o.Split = l.Split()
-	_, wanted, err := i.node.disks().Layouts()
-	switch {
-	case err != nil:
-		return nil, err
-	case installed == nil:
-	case wanted != nil && wanted.Images.Folder == l.Images.Folder && wanted.Containers.Folder == l.Containers.Folder:
-		return nil, nil
-	case wanted != nil || i.offline != nil || l.Split() != i.HasSplit() || install.OnlySnapshotter(*installed) || string(o.Mode) != installed.Note["mode"]:
-		return nil, fmt.Errorf("%w, in another way: first run `cleave uninstall --yes`", install.ErrInstalled)
-	}
-	m := &plannedMove{Disks: install.Disks{StateDir: i.cfg.StateDir, Copy: "copy the images to " + l.Images.Folder}}
-	switch {
-	case !l.Split():
-		m.Use = "have containerd keep images and writable layers in " + l.Images.Folder
-		if filepath.Clean(o.Containers) != l.Images.Folder {
-			m.notes = append(m.notes, o.Containers+" is not used: it is on the disk of "+l.Images.Folder)
-		}
-	default:
-		m.Images, m.Containers = l.Images.Folder, l.Containers.Folder
-		m.Use = fmt.Sprintf("have containerd keep images in %s, and writable layers in %s", m.Images, m.Containers)
-		i.cfg.Snapshotter.ImageRoot, i.cfg.Snapshotter.ContainerRoot = m.Images, m.Containers
-		i.node.cfg = i.cfg
-	}
-	if err := i.cfg.Validate(); err != nil {
-		return nil, fmt.Errorf("the resulting configuration is invalid: %w", err)
-	}
-	if err := i.chooseMode(ctx, o, l, installed != nil, m); err != nil {
-		return nil, err
+// addDisks adds the layout. Before a move it checks the disks and their room.
+func (i *Installer) addDisks(ctx context.Context, w wanted, has present, wish *install.Wish) error {
+	l := *w.layout
+	d := &install.Disks{Layout: has.layoutText, StateDir: i.cfg.StateDir, Copy: "copy the images to " + l.Images.Folder}
+	d.Use = "have containerd keep images and writable layers in " + l.Images.Folder
+	if l.Split() {
+		// cleave derives them from the layout. The file gets them for the release before this one, which a node may go back to.
+		d.Images, d.Containers = l.Images.Folder, l.Containers.Folder
+		d.Use = fmt.Sprintf("have containerd keep images in %s, and writable layers in %s", d.Images, d.Containers)
 	}
 	find := endpoint.Find
 	if i.offline != nil {
 		find = endpoint.FindOffline
 	}
-	if found, err := find("/"); err == nil && !i.HasSplit() { // it asks only once which disks it has (LAY-8)
-		m.Kubelet = found.Service
+	if found, err := find("/"); err == nil {
+		d.Kubelet = found.Service
 	}
-	if err = disks.ErrNotMounted; i.seesDisks() {
-		err = i.examineMove(ctx, l, m)
-	}
-	switch {
-	case i.offline != nil && errors.Is(err, disks.ErrNotMounted):
-		m.notes = append(m.notes, "the images move when containerd starts next, which waits until the disk is mounted")
-	case err != nil:
-		return nil, err
-	case i.offline != nil && !endpoint.Configured("/") && started(ctx, containerdUnit): // so it has no pods
-		i.movesAtOnce, m.notes = true, append(m.notes, "containerd is restarted, and moves its files")
+	if wish.Disks = d; !w.moves {
+		return nil
 	}
 	text, err := json.Marshal(l)
-	m.Layout = string(text)
-	return m, err
+	if err != nil {
+		return err
+	}
+	d.Layout = string(text)
+	if err = disks.ErrNotMounted; i.seesDisks() {
+		err = i.examineMove(ctx, l, has, wish)
+	}
+	switch {
+	case i.offline == nil:
+	case errors.Is(err, disks.ErrNotMounted):
+		wish.Notes = append(wish.Notes, "the images move when containerd starts next, which waits until the disk is mounted")
+		return nil
+	case err == nil && !endpoint.Configured("/") && started(ctx, containerdUnit): // so it has no pods
+		i.movesAtOnce, wish.Notes = true, append(wish.Notes, "containerd is restarted, and moves its files")
+	}
+	return err
 }
 
-// layoutFor returns the layout for the folders in the options.
-func (i *Installer) layoutFor(ctx context.Context, o Options) (l disks.Layout, _ error) {
+// CheckFolders returns why the folders in the options could not be used after an uninstall.
+func (i *Installer) CheckFolders(ctx context.Context, o Options) error {
+	l, err := i.layoutFor(ctx, o, false)
+	if err != nil {
+		return err
+	}
+	return l.Usable()
+}
+
+// layoutFor returns the layout for the folders in the options. With keepsRoots those of the installed split snapshotter stay.
+func (i *Installer) layoutFor(ctx context.Context, o Options, keepsRoots bool) (l disks.Layout, _ error) {
 	root, err := i.containerdRoot(ctx, o)
 	if err != nil {
 		return l, err
 	}
 	l = disks.Layout{Root: root, Namespace: i.cfg.Runtime.Namespace, Database: filepath.Clean(i.cfg.Snapshotter.Database)}
 	var has config.Snapshotter
-	if i.HasSplit() {
+	if keepsRoots {
 		has = i.cfg.Snapshotter
 	}
 	if l.Images, err = i.diskFor("--images", o.Images, has.ImageRoot, defaultImages, root); err != nil {
@@ -198,90 +172,30 @@ func (i *Installer) containerdRoot(ctx context.Context, o Options) (string, erro
 	return filepath.Clean(places.Root), nil
 }
 
-// chooseMode makes sure that pods are evicted for each disk: by the kubelet if it can watch them all, and otherwise by cleave.
-func (i *Installer) chooseMode(ctx context.Context, o *Options, l disks.Layout, installed bool, m *plannedMove) error {
-	if !l.Split() {
-		return nil
-	}
-	why := "it can't watch a disk of writable layers that has no images"
-	if !l.Containers.Apart {
-		why = i.againstCRIO(ctx)
-		if why == "" && !o.ModeIsGiven && !o.Redirect && !installed {
-			o.Mode = config.ModeCRIO
-			m.notes = append(m.notes, "the mode is crio, in which the kubelet watches both disks")
-		}
-		why = cmp.Or(why, "it sees two disks only in mode crio")
-	}
-	switch {
-	case o.Mode == config.ModeCRIO && l.Containers.Apart:
-		return errors.New("mode crio can't work here: the kubelet needs the writable layers on its own disk. Leave --containers out, or the mode")
-	case o.Mode == config.ModeCRIO:
-		if m.CorrectEvictions = !i.cfg.Reclaim.Evicts(); m.CorrectEvictions {
-			m.notes = append(m.notes, "in mode crio the kubelet's figures of containers are up to a minute old. "+
-				"Where it is about to evict the wrong pod for that, cleave will evict the right one (crio.correctEvictions)")
-		}
-		return nil
-	case o.Mode == config.ModeObserve:
-		return fmt.Errorf("nothing would evict a pod that fills its disk. cleave does not in mode observe, nor the kubelet, since %s. Use another mode, or give --images and --containers the same folder", why)
-	}
-	if i.offline == nil {
-		if client, err := i.APIServer(ctx); client == nil && err == nil {
-			return fmt.Errorf("nothing would evict a pod that fills its disk. cleave has no API server to do it, and the kubelet does not, since %s. Give --images and --containers the same folder", why)
-		}
-	}
-	m.Evict = true
-	m.notes = append(m.notes, "cleave will delete garbage and evict pods when a disk is short (reclaim.enabled, reclaim.evict), in place of the kubelet: "+why+
-		". With the same folder for --images and --containers the kubelet does that")
-	return nil
-}
-
-// againstCRIO says why the kubelet can't be shown two disks; empty if nothing is known against it.
-func (i *Installer) againstCRIO(ctx context.Context) string {
-	if i.offline != nil {
-		return ""
-	}
-	if agents := cgroupagents.Running(); len(agents) > 0 {
-		return "it sees two disks only in mode crio, in which " + strings.Join(agents, " and ") + " would take containers for the host"
-	}
-	if k, err := i.Kubelet(ctx); err == nil {
-		return crio.Refusal(ctx, k)
-	}
-	return ""
-}
-
-// examineMove checks the disks and their room.
-func (i *Installer) examineMove(ctx context.Context, l disks.Layout, m *plannedMove) error {
+// examineMove checks the disks and their room, and names who is affected.
+func (i *Installer) examineMove(ctx context.Context, l disks.Layout, has present, wish *install.Wish) error {
 	move, err := i.node.disks().Examine(l)
 	if err != nil {
 		return err
 	}
-	m.Copy = fmt.Sprintf("copy %s of images to %s, while containerd runs", termtext.Bytes(clamp.Uint64(move.Bytes)), move.To)
+	wish.Disks.Copy = fmt.Sprintf("copy %s of images to %s, while containerd runs", termtext.Bytes(clamp.Uint64(move.Bytes)), move.To)
 	if move.Inherits {
-		m.notes = append(m.notes, l.Images.Folder+" has the images of another install. They stay, and pods can use them without a pull")
+		wish.Notes = append(wish.Notes, l.Images.Folder+" has the images of another install. They stay, and pods can use them without a pull")
 	} else {
 		move.Bytes += disks.SpareBytes
 	}
-	if !i.HasSplit() && i.offline == nil {
-		m.notes = append(m.notes, "running containers go on writing to the old disk, where the kubelet does not count their layers, until their pods are recreated")
-	}
 	for _, d := range []disks.Disk{l.Images, l.Containers} {
-		if mountpoint := mountedByHand(ctx, d); mountpoint != "" {
-			m.notes = append(m.notes, Warning+"neither /etc/fstab nor a unit mounts "+mountpoint+". After a boot no pod starts until it is mounted")
+		if mountpoint := notMountedAtBoot(ctx, d); mountpoint != "" {
+			wish.Notes = append(wish.Notes, Warning+"the next boot does not mount "+mountpoint+", and no pod starts without it. Add it to /etc/fstab, without noauto")
 		}
 	}
+	if i.offline == nil {
+		wish.Notes = append(wish.Notes, i.node.affectedBy(ctx, l)...)
+	}
+	if i.offline == nil && has.splitDropIn == "" {
+		wish.Notes = append(wish.Notes, "running containers go on writing to the old disk, where the kubelet does not count their layers, until their pods are recreated")
+	}
 	return i.checkRoomFor(ctx, move, pruneRemedy)
-}
-
-// mountedByHand returns the mount point of a disk that systemd knows only from the mount table; empty for any other.
-func mountedByHand(ctx context.Context, d disks.Disk) string {
-	place, err := fsstats.NewProber().Locate(d.Folder)
-	if !d.Apart || err != nil {
-		return ""
-	}
-	if p, err := properties(ctx, place.Filesystem.Mountpoint, "FragmentPath"); err != nil || p["FragmentPath"] != "" {
-		return ""
-	}
-	return place.Filesystem.Mountpoint
 }
 
 // What to do about too little room. Without containerd no image can be deleted.
@@ -316,24 +230,15 @@ func (i *Installer) checkWayBack(ctx context.Context, p *install.Plan, outage bo
 	p.Notes = append(p.Notes, fmt.Sprintf("%s of images are copied back to %s", termtext.Bytes(clamp.Uint64(move.Bytes)), move.To))
 	if !outage {
 		p.Notes = append(p.Notes, "running containers may have files on the other disk: keep it mounted, and delete nothing there, until their pods are recreated")
+		if l := layoutOf(i.cfg); l != nil {
+			p.Notes = append(p.Notes, i.node.podsMounting(ctx, *l)...)
+		}
 	}
 	remedy := pruneRemedy
 	if outage {
 		remedy = outageRemedy
 	}
 	return i.checkRoomFor(ctx, move, remedy)
-}
-
-// moveInstalled plans a move on a node that has cleave.
-func (i *Installer) moveInstalled(r transaction.Record, o Options, m *plannedMove) (install.Plan, error) {
-	program, err := executable()
-	if err != nil {
-		return install.Plan{}, err
-	}
-	return i.installer().Move(r, install.Wish{
-		Root: "/", Mode: string(o.Mode), ConfiguredMode: string(o.Mode), ConfigPath: o.ConfigPath, Example: config.Example(),
-		Runtime: i.cfg.Runtime.Endpoint.Path(), Executable: program, ContainerdUnit: containerdUnit, Disks: &m.Disks, Notes: m.notes,
-	})
 }
 
 // weakness is that of a split snapshotter that was installed without a move.

@@ -20,7 +20,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node/upstream"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
-	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
@@ -47,6 +46,8 @@ type node struct {
 	out io.Writer
 	// restarts is nil if no pod may be restarted.
 	restarts *Restarts
+	// noPod, unless nil, gets the error of [install.CheckPod], which then fails no step.
+	noPod *error
 }
 
 var _ transaction.Performer = node{}
@@ -55,7 +56,7 @@ var _ transaction.Performer = node{}
 func (n node) Perform(ctx context.Context, a transaction.Action) error {
 	switch a.Verb {
 	case install.VerbCheck:
-		if a.Args[0] == install.CheckKubelet {
+		if a.Args[0] == install.CheckKubelet || a.Args[0] == install.CheckPod {
 			if err := n.restarts.StartKubelet(ctx); err != nil {
 				return err
 			}
@@ -102,19 +103,6 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 	return trimmed(out), nil
 }
 
-// states returns the states of cleave's units.
-func (n node) states(ctx context.Context) (map[string]install.UnitState, error) {
-	out := map[string]install.UnitState{}
-	for _, unit := range []string{systemd.Service, systemd.Socket, systemd.SnapshotterService, systemd.SnapshotterSocket} {
-		p, err := properties(ctx, unit, "ActiveState", "UnitFileState")
-		if err != nil {
-			return nil, err
-		}
-		out[unit] = install.UnitState{Active: p["ActiveState"] == "active", Enabled: p["UnitFileState"] == "enabled"}
-	}
-	return out, nil
-}
-
 func properties(ctx context.Context, unit string, names ...string) (map[string]string, error) {
 	text, err := systemctl(ctx, "show", "--property="+strings.Join(names, ","), unit)
 	if err != nil {
@@ -141,6 +129,8 @@ func (n node) check(ctx context.Context, args []string) error {
 		}
 	case install.CheckKubelet:
 		look = kubeletRuns(args[1], args[2], sameSocket(args[1], n.cfg.Listen.Endpoint.String()))
+	case install.CheckPod:
+		return n.checkPod(ctx, args[1])
 	case install.CheckPlace:
 		look = leadsToCleave(args[1], args[2])
 	default:

@@ -72,17 +72,6 @@ func Enter(dir string) (Root, error) {
 	return Root{program: copiedProgram, content: own}, err
 }
 
-// refuseOffline returns why an offline install would not last its first boot.
-func (i *Installer) refuseOffline(o Options) error {
-	switch {
-	case filepath.Clean(o.ConfigPath) != config.DefaultPath:
-		return fmt.Errorf("the units read %s: move the configuration there, and leave --config out", config.DefaultPath)
-	case !o.Redirect && endpoint.OwnContainerd("/") != nil && i.cfg.Runtime.Endpoint == config.Default().Runtime.Endpoint:
-		return errors.New("k3s or rke2 starts its own containerd on this node: add --redirect")
-	}
-	return nil
-}
-
 // NewOffline returns an installer that starts, restarts and waits for nothing.
 func NewOffline(cfg config.Config, out io.Writer, root Root) *Installer {
 	return &Installer{cfg: cfg, node: node{cfg: cfg, out: out}, out: out, offline: &root}
@@ -93,17 +82,24 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// notes say what an operator would not expect.
-func (r Root) notes(ctx context.Context, w install.Wish, restartsContainerd bool) (out []string) {
+// add adds to an install what a node needs that has not joined a cluster yet, and what an operator would not expect.
+func (r Root) add(ctx context.Context, has present, restartsContainerd bool, w *install.Wish) {
+	if w.Mode == string(config.ModeCRIO) {
+		w.KubeletConfig = endpoint.MissingConfig("/")
+	}
+	if has.installed {
+		w.Notes = append(w.Notes, "changes take effect at the next start of each unit")
+		return
+	}
 	if r.content != nil {
-		out = append(out, "this program is copied to "+r.program+"; for another architecture put its package or program there first")
+		w.Notes = append(w.Notes, "this program is copied to "+r.program+"; for another architecture put its package or program there first")
 	}
 	for _, unit := range []string{w.ContainerdUnit, w.Kubelet.Service} {
 		if r.booted && unit != "" && !restartsContainerd && started(ctx, unit) {
-			out = append(out, unit+" is running, and uses cleave only after its next start; on a running node leave --offline out")
+			w.Notes = append(w.Notes, unit+" is running, and uses cleave only after its next start; on a running node leave --offline out")
 		}
 	}
-	return append(out, "when the node starts, "+systemd.FirstBoot+" checks it and uninstalls cleave if it does not work")
+	w.Notes = append(w.Notes, "when the node starts, "+systemd.FirstBoot+" checks it and uninstalls cleave if it does not work")
 }
 
 // run writes the program, runs a plan, and makes a running systemd read the new units.

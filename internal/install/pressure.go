@@ -39,6 +39,9 @@ type effect struct {
 	startsCleave bool
 	// toSplit and fromSplit say that images move to the split snapshotter's root, or back to containerd's.
 	toSplit, fromSplit bool
+	// namesLayers says that containerd will name the root of the writable layers for that snapshotter. leavesCRIO says that the
+	// kubelet will go by what containerd names, although the configuration has mode crio.
+	namesLayers, leavesCRIO bool
 	// images is the folder that has the images afterwards, if they move otherwise.
 	images string
 	// copies has the bytes that are still to be written, by path.
@@ -148,10 +151,19 @@ func (e effect) costs(prober *fsstats.Prober, cfg config.Config) (out []admissio
 func (e effect) imageFolders(ctx context.Context, n node) []string {
 	ctx, cancel := context.WithTimeout(ctx, folderTimeout)
 	defer cancel()
-	folders := []string{n.cfg.Snapshotter.ImageRoot}
-	if !e.toSplit {
-		folders[0] = n.imageFolder(ctx)
+	roots, named := n.cfg.Snapshotter, ""
+	switch {
+	case e.namesLayers:
+		named = roots.ContainerRoot
+	case e.toSplit:
+		named = roots.ImageRoot
+	default:
+		named = n.imageFolder(ctx)
 	}
+	if seesBoth := n.cfg.Mode == config.ModeCRIO && !e.leavesCRIO && !e.fromSplit; seesBoth && roots.HasRoot(named) {
+		named = roots.ImageRoot
+	}
+	folders := []string{named}
 	if e.fromSplit {
 		folders = append(folders, n.imageFolderWithoutSplit(ctx))
 	}
@@ -164,7 +176,7 @@ func (e effect) imageFolders(ctx context.Context, n node) []string {
 	return slices.Compact(folders)
 }
 
-// imageFolder is where containerd unpacks images; empty if that is unknown.
+// imageFolder is the one that containerd names to the kubelet; empty if that is unknown.
 func (n node) imageFolder(ctx context.Context) (folder string) {
 	_ = n.withStore(func(s *store) error { //nolint:errcheck // then it is unknown
 		answer, err := s.images.ImageFsInfo(ctx, &runtimeapi.ImageFsInfoRequest{})

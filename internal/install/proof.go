@@ -3,17 +3,14 @@ package install
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
@@ -21,7 +18,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
-	"github.com/cleave-cri/cleave/internal/node/upstream"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
@@ -97,7 +93,7 @@ func (i *Installer) FirstBoot(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return nil // the node shuts down, and the next boot checks again
 	case err != nil:
-		return fmt.Errorf("%w\n%w", err, cmp.Or(i.TakeBack(ctx, err, false), errors.New("cleave was uninstalled")))
+		return fmt.Errorf("%w\n%w", err, cmp.Or(i.TakeBack(ctx, err), errors.New("cleave was uninstalled")))
 	}
 	if current, _, err := i.node.disks().Layouts(); err == nil && current != nil {
 		if err := i.node.freeOldDisk(ctx, *current); err != nil {
@@ -123,7 +119,7 @@ func (i *Installer) proveDisks(ctx context.Context) error {
 		if err := i.node.disks().Attached(); err != nil || !i.HasSplit() {
 			return err
 		}
-		if folder := i.node.imageFolder(ctx); filepath.Clean(folder) != filepath.Clean(i.cfg.Snapshotter.ImageRoot) {
+		if folder := i.node.imageFolder(ctx); !i.cfg.Snapshotter.HasRoot(folder) {
 			return fmt.Errorf("containerd unpacks images to %q, and does not use the split snapshotter", folder)
 		}
 		if i.cfg.Mode != config.ModeCRIO {
@@ -173,8 +169,8 @@ func (i *Installer) Recover(ctx context.Context) (uninstalling bool, err error) 
 }
 
 // TakeBack uninstalls cleave from a node that does not work, and so checks nothing on the way. If
-// that fails, or meets [ErrPressure], it starts the pass-through. With keepSnapshotter it is [Installer.UninstallProxy].
-func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter bool) error {
+// that fails, or meets [ErrPressure], it starts the pass-through.
+func (i *Installer) TakeBack(ctx context.Context, why error) error {
 	fmt.Fprintf(i.out, "Uninstalling cleave: %v\n", why)
 	if err := i.checkRemaining(ctx, true); err != nil {
 		return err
@@ -182,12 +178,8 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 	if _, err := i.forced().Revert(ctx); err != nil && !errors.Is(err, ErrInUse) || !i.Touched() {
 		return err // an interrupted run
 	}
-	plan := i.forced().UndoProxy
-	if !keepSnapshotter {
-		plan = func() (install.Plan, error) { p, _, err := i.undo(); return p, err }
-	}
-	p, err := plan()
-	if err == nil && !keepSnapshotter && i.HasSplit() {
+	p, _, err := i.undo()
+	if err == nil && i.HasSplit() {
 		if err = i.node.unused(ctx, []string{i.cfg.Runtime.Endpoint.Path()}); err != nil {
 			err = fmt.Errorf("%w\nDrain the node (kubectl drain), and try again", err)
 		}
@@ -196,7 +188,7 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 		_, err = i.CheckSteps(ctx, p.Steps)
 	}
 	if err == nil {
-		err = i.forced().Run(ctx, p)
+		err = errors.Join(i.forced().Run(ctx, p), endDiversion(ctx))
 	}
 	if err == nil || i.Partial() && edited(p.Steps, ctdconfig.DefaultRedirect) == "" { // then the kubelet does not use cleave
 		return err
@@ -340,32 +332,5 @@ func (i *Installer) nodeReady(ctx context.Context) error {
 			return fmt.Errorf("the kubelet reports %s: %s", c.Reason, c.Message)
 		}
 	}
-	return nil
-}
-
-// startPod starts an empty pod on the node's network through a socket, and removes it.
-func startPod(ctx context.Context, socket string) (err error) {
-	conn, err := upstream.Connect(socket, upstream.Plain(socket))
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, conn.Close()) }()
-	runtime := runtimeapi.NewRuntimeServiceClient(conn)
-	linux := &runtimeapi.LinuxPodSandboxConfig{SecurityContext: &runtimeapi.LinuxSandboxSecurityContext{
-		NamespaceOptions: &runtimeapi.NamespaceOption{Network: runtimeapi.NamespaceMode_NODE},
-	}}
-	if c, err := runtime.RuntimeConfig(ctx, &runtimeapi.RuntimeConfigRequest{}); err == nil && c.GetLinux() != nil && c.GetLinux().GetCgroupDriver() == runtimeapi.CgroupDriver_SYSTEMD {
-		linux.CgroupParent = "/system.slice"
-	}
-	pod, err := runtime.RunPodSandbox(ctx, &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{
-		Metadata: &runtimeapi.PodSandboxMetadata{Name: "cleave-check", Namespace: "kube-system", Uid: strings.ToLower(rand.Text())}, Linux: linux,
-	}})
-	if err != nil {
-		return err
-	}
-	// Errors don't count: the kubelet removes pods that it does not know, and may be quicker.
-	removing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-	defer cancel()
-	_, _ = runtime.RemovePodSandbox(removing, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: pod.GetPodSandboxId()}) //nolint:errcheck // see above
 	return nil
 }

@@ -176,7 +176,7 @@ func (s *store) release(ctx context.Context) error {
 		return fmt.Errorf("%w\nNo snapshot was removed", inUse(users))
 	}
 	for _, space := range spaces {
-		if err := s.unlabel(withNamespace(ctx, space), ctdconfig.Snapshotter, ctdconfig.Snapshotter); err != nil {
+		if err := s.unlabel(withNamespace(ctx, space), ctdconfig.Snapshotter, func(*contentapi.Info) bool { return true }); err != nil {
 			return fmt.Errorf("remove the labels from the images of %s: %w", space, err)
 		}
 		refused := false
@@ -232,9 +232,9 @@ func (s *store) list(ctx context.Context) ([]*snapshotsapi.Info, error) {
 	}
 }
 
-// unlabel removes a snapshotter's label from the content that has the label of having. An update with an empty value removes a label
+// unlabel removes a snapshotter's label from the content that is chosen. An update with an empty value removes a label
 // (containerd, core/metadata/boltutil, WriteLabels).
-func (s *store) unlabel(ctx context.Context, snapshotter, having string) error {
+func (s *store) unlabel(ctx context.Context, snapshotter string, chosen func(*contentapi.Info) bool) error {
 	label := inventory.SnapshotLabel + snapshotter
 	stream, err := s.content.List(ctx, &contentapi.ListContentRequest{Filters: []string{fmt.Sprintf("labels.%q", label)}})
 	if err != nil {
@@ -250,7 +250,7 @@ func (s *store) unlabel(ctx context.Context, snapshotter, having string) error {
 			return errgrpc.ToNative(err)
 		}
 		for _, info := range answer.GetInfo() {
-			if info.GetLabels()[label] != "" && info.GetLabels()[inventory.SnapshotLabel+having] != "" {
+			if info.GetLabels()[label] != "" && chosen(info) {
 				digests = append(digests, info.GetDigest())
 			}
 		}

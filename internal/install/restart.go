@@ -35,7 +35,7 @@ func (i *Installer) CheckInstall(ctx context.Context, o Options, programBytes in
 		fixed, err := i.findFixed(ctx)
 		restarts = err != nil || fixed != nil
 	}
-	if !restarts && !((o.Split || o.Redirect) && KubeletFollowsContainerd(ctx)) {
+	if moves := o.Images != "" || o.Containers != ""; !restarts && !moves && !((o.Split || o.Redirect) && KubeletFollowsContainerd(ctx)) {
 		return nil
 	}
 	// Even if cleave is running: the answer must be the same after an uninstall.
@@ -43,12 +43,9 @@ func (i *Installer) CheckInstall(ctx context.Context, o Options, programBytes in
 	return err
 }
 
-// CheckUninstall is [Installer.CheckSteps] for an uninstall, or with keepSnapshotter for [Installer.UninstallProxy].
-func (i *Installer) CheckUninstall(ctx context.Context, keepSnapshotter bool) error {
+// CheckUninstall is [Installer.CheckSteps] for an uninstall.
+func (i *Installer) CheckUninstall(ctx context.Context) error {
 	p, err := i.installer().Undo(nil)
-	if keepSnapshotter {
-		p, err = i.installer().UndoProxy()
-	}
 	if err != nil {
 		return nil // the uninstall reports it, and restarts nothing
 	}
@@ -74,6 +71,7 @@ func effectOf(steps []transaction.Step) (e effect) {
 	for _, s := range steps {
 		if s.Edit != nil && filepath.Base(s.Edit.Path) == filepath.Base(ctdconfig.DefaultDropIn) {
 			e.toSplit, e.fromSplit = s.Edit.After != nil, s.Edit.After == nil
+			e.namesLayers = e.toSplit && ctdconfig.NamesContainerRoot(*s.Edit.After)
 		}
 		e.startsCleave = e.startsCleave || slices.ContainsFunc(s.Do, func(a transaction.Action) bool {
 			return a.Verb == install.VerbStart && slices.Contains(a.Args, systemd.Service)

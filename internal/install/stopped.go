@@ -1,14 +1,20 @@
 package install
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd"
 )
 
 // Disks is what an install has set up of the node's disks.
@@ -48,8 +54,8 @@ func (d Disks) Stopped(ctx context.Context) string {
 		return d.failure
 	}
 	o := snapshotter.FetchObstacle(ctx, d.cfg.Snapshotter.StatusEndpoint.Path())
-	switch {
-	case o.Cause == "":
+	switch alive, _ := unixsock.Alive(d.cfg.Runtime.Endpoint.Path()); { //nolint:errcheck // then it is not
+	case o.Cause == "", o.Root == "" && d.moved && !alive: // after a move it stops with containerd
 		return ""
 	case o.Root == "":
 		return o.Cause + ": " + o.Remedy
@@ -62,11 +68,38 @@ func (d Disks) Stopped(ctx context.Context) string {
 	return o.Cause + ". Put the disk back, or run `systemctl reboot` to go on with this one"
 }
 
-// Weakness says what a node lacks whose split snapshotter was installed without a move, and the command that mends it. Both
-// are empty on any other node.
+// Weakness says what a node lacks that a new install would have, and the command that gives it that. Both are empty on any other
+// node.
 func (d Disks) Weakness() (lacks, command string) {
-	if !d.split || !d.unmoved {
+	if d.split && d.unmoved {
+		return weakness(d.cfg), MoveCommand(d.cfg)
+	}
+	const repair = "cleave install --yes"
+	has, _ := (&Installer{cfg: d.cfg, out: io.Discard}).present() //nolint:errcheck // then it lacks nothing that is known
+	if has.layout == nil {
 		return "", ""
 	}
-	return weakness(d.cfg), MoveCommand(d.cfg)
+	if dropIn, err := os.ReadFile(has.splitDropIn); err == nil && !ctdconfig.NamesContainerRoot(dropIn) {
+		return "without cleave in its path, the kubelet does not evict the pod that fills the disk of writable layers", repair
+	}
+	dropIns, _ := systemd.DisksDropIns(systemd.DiskUsers{Containerd: containerdUnit, Snapshotter: d.split}, has.program(), d.cfg.StateDir) //nolint:errcheck // then there are none
+	for _, f := range dropIns {
+		if now, _ := os.ReadFile(filepath.Join(systemd.AdminDir, f.Name)); !bytes.Equal(now, f.Content) { //nolint:errcheck // then it differs
+			return filepath.Join(systemd.AdminDir, f.Name) + " is not as this version writes it, so containerd may not mount or release its disks", repair
+		}
+	}
+	return "", ""
+}
+
+// Aside lists the folders with the files of containers outside Kubernetes whose records are on a disk that the node has lost.
+func (d Disks) Aside() (folders []string) {
+	layouts := d.disks.Left()
+	if current := layoutOf(d.cfg); current != nil {
+		layouts = append(layouts, *current)
+	}
+	for _, l := range layouts {
+		folders = append(folders, l.Aside()...)
+	}
+	slices.Sort(folders)
+	return slices.Compact(folders)
 }

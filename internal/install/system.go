@@ -78,16 +78,12 @@ func CheckSystem(further ...string) error {
 	return nil
 }
 
-// lasting refuses the plan of a first install if a reboot would take the program, the install's record or one of its files.
-func (i *Installer) lasting(w install.Wish, makePlan func(install.Wish) (install.Plan, error)) (install.Plan, error) {
-	program, errProgram := lookAt(w.Executable)
+// lasting refuses a plan if a reboot would take the program, the install's record or one of its files.
+func (i *Installer) lasting(executable string, plan install.Plan) error {
+	program, errProgram := lookAt(executable)
 	root, errRoot := lookAt("/")
 	if errProgram == nil && errRoot == nil && program.inMemory && !root.inMemory {
-		return install.Plan{}, fmt.Errorf("the units would run %s, which is in memory and lost at a reboot: move the program to %s first", w.Executable, systemd.Executable)
-	}
-	plan, err := makePlan(w)
-	if err != nil {
-		return plan, err
+		return fmt.Errorf("the units would run %s, which is in memory and lost at a reboot: move the program to %s first", executable, systemd.Executable)
 	}
 	folders := []string{i.cfg.StateDir}
 	for _, step := range plan.Steps {
@@ -95,7 +91,7 @@ func (i *Installer) lasting(w install.Wish, makePlan func(install.Wish) (install
 			folders = append(folders, filepath.Dir(step.Edit.Path))
 		}
 	}
-	return plan, withAlternatives(CheckSystem(folders...))
+	return withAlternatives(CheckSystem(folders...))
 }
 
 // CheckDisks returns why mode crio can't work with the configured roots.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"path/filepath"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
@@ -16,10 +15,10 @@ import (
 // folder of images; they are nil and empty while unknown.
 func Undone(cfg config.Config, k *kubelet.Settings, images string) (out []string) {
 	bypassed := ""
-	if k != nil {
+	if k != nil && !diverted() {
 		bypassed = bypasses(*k, cfg.Listen.Endpoint.String())
 	}
-	elsewhere := cfg.Snapshotter.Enabled() && images != "" && filepath.Clean(images) != filepath.Clean(cfg.Snapshotter.ImageRoot)
+	elsewhere := cfg.Snapshotter.Enabled() && images != "" && !cfg.Snapshotter.HasRoot(images)
 	if bypassed == "" && !elsewhere {
 		return nil // each scrape asks, so a node that works does not read the record
 	}

@@ -38,8 +38,9 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 		}
 	}
 	if err := i.node.servable(ctx, p.Steps); err != nil {
-		return p, err
+		return p, fmt.Errorf("%w\nNothing was changed", err)
 	}
+	p.Steps = withPodCheck(p.Steps, i.runtimeAfterUninstall())
 	if err := i.checkWayBack(ctx, &p, outage); err != nil {
 		return p, fmt.Errorf("%w\nNothing was changed", err)
 	}
@@ -48,6 +49,20 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	}
 	return i.node.keepsImages(ctx, p)
 }
+
+// runtimeAfterUninstall is the socket on which containerd answers without cleave.
+func (i *Installer) runtimeAfterUninstall() string {
+	switch has, _ := i.present(); { //nolint:errcheck // the plan has read it
+	case has.redirect != nil:
+		return has.redirect.From
+	case has.place != nil:
+		return has.place.Socket
+	}
+	return i.cfg.Runtime.Endpoint.Path()
+}
+
+// Moved reports whether the install has moved containerd's files to other disks.
+func (i *Installer) Moved() bool { return layoutOf(i.cfg) != nil }
 
 // undo plans the steps of an uninstall. outage says that they don't need containerd, which is not on its disks.
 func (i *Installer) undo() (_ install.Plan, outage bool, _ error) {
@@ -115,16 +130,6 @@ func (i *Installer) PurgeNote() (string, error) {
 		return "", fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)
 	}
 	return fmt.Sprintf("--purge then deletes the split snapshotter's files in %s and %s, and its database %s", s.ImageRoot, s.ContainerRoot, s.Database), nil
-}
-
-// UninstallProxy uninstalls all but the split snapshotter, so no pod has to be restarted. An install with that snapshotter
-// has to follow.
-func (i *Installer) UninstallProxy(ctx context.Context) error {
-	p, err := i.installer().UndoProxy()
-	if err != nil {
-		return err
-	}
-	return i.Run(ctx, p)
 }
 
 // HasSplit reports whether the install has made containerd use the split snapshotter.

@@ -138,8 +138,8 @@ type Observation struct {
 type Observing struct {
 	// FromRuntime takes the pods from the runtime, and not from Kubernetes.
 	FromRuntime bool
-	// OneDisk says that the kubelet was told that its own disk is the only one.
-	OneDisk bool
+	// ImagesUnwatched says that the kubelet takes the disk of the writable layers for that of the images too.
+	ImagesUnwatched bool
 }
 
 // Observe returns the controller's input; the caller fills in Images and Since.
@@ -169,19 +169,24 @@ func (l Live) Observe(how Observing) (o Observation) {
 	k := s.Kubelet.Settings
 	kubelet := engine.Config{Thresholds: s.Kubelet.Thresholds, TransitionPeriod: k.EvictionPressureTransition.Value, MaxPodGraceSeconds: int64(k.EvictionMaxPodGraceSeconds.Value)}
 	o.Config, o.Missing = control.Configure(kubelet, *o.Input.Layout, o.Input.Summary.Observe())
-	if how.OneDisk {
-		raiseToOneDisk(o.Config.Thresholds, kubelet, o.Input.Summary.NodeFS)
+	if how.ImagesUnwatched {
+		raiseForLayers(o.Config.Thresholds, kubelet, *o.Input.Layout, o.Input.Summary)
 	}
 	o.Incomplete = cmp.Or(s.Support.Lacks(), s.Incomplete())
 	return o
 }
 
-// raiseToOneDisk gives the kubelet's disk the lines that it has for a kubelet which applies its thresholds of imagefs there too.
-func raiseToOneDisk(lines []engine.Threshold, kubelet engine.Config, own *engine.FSStats) {
-	one, _ := control.Configure(kubelet, engine.Detected{}, (&engine.Summary{NodeFS: own, ImageFS: own, ContainerFS: own}).Observe())
+// raiseForLayers gives the disk of writable layers the lines that it has for a kubelet which applies its thresholds of imagefs there.
+func raiseForLayers(lines []engine.Threshold, kubelet engine.Config, layout engine.Detected, now *engine.Summary) {
+	seen := engine.Detected{ImageApart: layout.ContainerOffNode}
+	if layout.ContainerOffNode {
+		kubelet.Thresholds, _ = engine.WithContainerFS(kubelet.Thresholds, engine.Dedicated)
+	}
+	one, _ := control.Configure(kubelet, seen, (&engine.Summary{NodeFS: now.NodeFS, ImageFS: now.ContainerFS, ContainerFS: now.ContainerFS}).Observe())
 	for i, t := range lines {
 		for _, raised := range one.Thresholds {
-			if RoleOf(t.Signal) != fsstats.ImageFS && raised.Signal == t.Signal && raised.Hard() == t.Hard() {
+			onLayers := RoleOf(t.Signal) == fsstats.ContainerFS || RoleOf(t.Signal) == fsstats.NodeFS && !layout.ContainerOffNode
+			if onLayers && raised.Signal == t.Signal && raised.Hard() == t.Hard() {
 				lines[i].Value = raised.Value
 			}
 		}

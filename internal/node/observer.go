@@ -382,7 +382,7 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 		o.lasting.update(p.Ledger, s.lookUp().runs, time.Now())
 	}
 	p.Listed, p.Workloads, p.Folders, p.Layers, p.Entries = s.asked, s.workloads, s.folders, s.writable(v), v.Entries
-	p.Host, p.NamedImages, p.Support = s.host, s.named, s.support
+	p.Host, p.NamedImages, p.NamesLayers, p.Support = s.host, s.named, s.namesLayers, s.support
 	return p, summary(problems)
 }
 

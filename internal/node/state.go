@@ -43,6 +43,8 @@ type State struct {
 
 	// NamedImages is the runtime's own word for the folder of images; empty if it gave none.
 	NamedImages string
+	// NamesLayers says that it gives the split snapshotter's root for writable layers instead. NamedImages is the other root then.
+	NamesLayers bool
 	// Support says how much of its store the runtime shows.
 	Support snapshot.Support
 
@@ -98,6 +100,12 @@ type Layer struct {
 	// Bytes is its usage, nil while unknown, and Filesystem the ID of where that is.
 	Bytes      *int64
 	Filesystem string
+}
+
+// ImagesUnwatched says that the kubelet takes the disk of the writable layers for that of the images too, which are on another.
+func (s *State) ImagesUnwatched() bool {
+	k, layout := s.Kubelet.Settings, Detected(s.Layout)
+	return s.NamesLayers && k != nil && !k.SeesContainerFS() && layout != nil && layout.ContainerApart
 }
 
 // Incomplete says why usage has not been fully measured since the start; empty once it has.

@@ -57,8 +57,10 @@ type survey struct {
 	// support says how much of it the runtime shows.
 	support snapshot.Support
 	// named is the runtime's own word for the place of images, empty if it gave none; guessed says that the place is not confirmed.
-	named   string
-	guessed bool
+	named string
+	// namesLayers is [State.NamesLayers].
+	namesLayers bool
+	guessed     bool
 	// paths are the roles' paths, layout is where they were.
 	paths  map[fsstats.Role]string
 	layout fsstats.Layout

@@ -83,7 +83,11 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 	}
 	s := &survey{}
 	if len(images) > 0 {
-		sv.named, sv.confirmed, s.named = images[0], true, images[0]
+		s.named = images[0]
+		if s.namesLayers = sv.splitContainers != "" && filepath.Clean(s.named) == filepath.Clean(sv.splitContainers); s.namesLayers {
+			s.named = sv.layers.splitRoots[0]
+		}
+		sv.named, sv.confirmed = s.named, true
 	}
 	s.guessed, sv.layers.mounts = sv.guessed(), last.host.Mounts
 	// Without the store, the layers known so far are still there, and mountpoints are

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/cleave-cri/cleave/config"
 	nodeinstall "github.com/cleave-cri/cleave/internal/install"
@@ -28,12 +27,14 @@ type node interface {
 	unfinished() bool
 	// recover ends an interrupted install or uninstall, and says whether it has undone the latter.
 	recover(ctx context.Context) (uninstalling bool, _ error)
-	// admit returns why the node can't have a configuration.
-	admit(ctx context.Context, cfg config.Config) error
+	// moved reports whether containerd's files are on other disks.
+	moved() bool
+	// admit returns why the node can't get a configuration and flags in that way.
+	admit(ctx context.Context, cfg config.Config, flags []string, how way) error
 	// mayInstall and mayUninstall return [nodeinstall.ErrPressure] if the kubelet would reject its pods afterwards.
 	// programBytes are still to be written.
 	mayInstall(ctx context.Context, cfg config.Config, flags []string, programBytes int) error
-	mayUninstall(ctx context.Context, keepSnapshotter bool) error
+	mayUninstall(ctx context.Context) error
 	// mayCopy returns why the node has no room for another program.
 	mayCopy(ctx context.Context, cfg config.Config, programBytes int, rollback bool) error
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
@@ -46,17 +47,15 @@ type node interface {
 	// restarts the snapshotter only if it is told to.
 	install(ctx context.Context, flags []string) error
 	upgrade(ctx context.Context, snapshotter bool) error
-	// updateUnits adapts the units to the written configuration, and restarts cleave if they change.
-	updateUnits(ctx context.Context) error
+	// converge changes what differs from the written configuration and the flags. It takes nothing away that pods use.
+	converge(ctx context.Context, flags []string) error
 	// uninstall undoes an install. With a reason it does so whether or not the node works.
-	uninstall(ctx context.Context, why error, keepSnapshotter bool) error
+	uninstall(ctx context.Context, why error) error
 	// renew replaces the pods that are older than the change, if it may. It returns a remark on those that are left.
 	renew(ctx context.Context, replace bool) string
 	// finish starts the kubelet, waits for static pods and uncordons the node. It returns a remark on the recreated pods.
 	finish(ctx context.Context, interrupted bool) (string, error)
 }
-
-const redirectFlag, splitFlag = "--redirect", "--snapshotter=split"
 
 // Apply makes the change that a pod has prepared, and records its outcome. It runs on the node.
 func Apply(ctx context.Context, out io.Writer) error {
@@ -129,7 +128,7 @@ func (c change) spec() (w Spec, found bool) {
 	return w, err == nil
 }
 
-const uninstalled = "cleave was uninstalled"
+const uninstalled, changed = "cleave was uninstalled", "cleave was changed"
 
 // A way is how a node gets from one version to the next.
 type way int
@@ -137,8 +136,8 @@ type way int
 const (
 	// reinstall uninstalls the one and installs the other.
 	reinstall way = iota
-	// reinstallProxy does so without the split snapshotter, which pods go on using.
-	reinstallProxy
+	// inPlace changes the mode or moves to other disks, while all containers keep running.
+	inPlace
 	// handover passes the calls on to the new process.
 	handover
 )
@@ -176,18 +175,28 @@ func (c change) markEvicted(a attempt) error {
 }
 
 func (c change) way() way {
-	others := func(w Spec) []string {
-		return slices.DeleteFunc(slices.Clone(w.Flags), func(flag string) bool { return strings.HasPrefix(flag, "--mode=") })
-	}
 	switch {
 	case c.from == nil || c.now.Uninstall || !c.node.installed() || c.repairs():
 		return reinstall
 	case slices.Equal(c.before.Flags, c.now.Flags) && c.same(ofInstall):
 		return handover
-	case slices.Contains(c.now.Flags, splitFlag) && !slices.Contains(c.now.Flags, redirectFlag) && slices.Equal(others(c.before), others(c.now)) && c.same(ofRoots):
-		return reinstallProxy
+	case c.takesNothingAway():
+		return inPlace
 	}
 	return reinstall
+}
+
+// takesNothingAway reports whether the new version differs at most by its mode, by settings of cleave alone, and by a move.
+func (c change) takesNothingAway() bool {
+	before, now := optionsOf(c.before.Flags), optionsOf(c.now.Flags)
+	if now.Redirect || before.Redirect || now.Containerd.Containerd != before.Containerd.Containerd || now.Containerd.MainFile != before.Containerd.MainFile {
+		return false
+	}
+	if moves(now) && !moves(before) && !before.Split { // the move brings the roots
+		return c.same(ofStore)
+	}
+	sameDisks := now.Images == before.Images && now.Containers == before.Containers && now.Split == before.Split
+	return (sameDisks || moves(now) && !moves(before)) && c.same(ofRoots)
 }
 
 // prepare returns why the node has to stay as it is. It may mend the node and evict pods.
@@ -199,12 +208,16 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 	case file != "":
 		return block(fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove the file, or the package that owns it", file))
 	}
+	if how == reinstall && !c.now.Uninstall && c.from != nil && c.node.moved() && !moves(optionsOf(c.before.Flags)) {
+		return block(errors.New("the node is unchanged, because these values need an uninstall, which would take back the move that `cleave install` has made there. " +
+			"First set the value disks to that move, or run `cleave uninstall` on the node"))
+	}
 	if !c.now.Uninstall {
 		cfg, err := config.Parse(next, c.to[config.DefaultPath])
 		if err == nil {
-			err = c.node.admit(ctx, cfg)
+			err = c.node.admit(ctx, cfg, c.now.Flags, how)
 		}
-		if err == nil && how != handover {
+		if err == nil && how == reinstall {
 			err = block(c.node.mayInstall(ctx, cfg, c.now.Flags, max(0, len(c.to[systemd.Executable])-len(c.from[systemd.Executable]))))
 		}
 		// The pod has checked that before it waited for a lease, which can take hours.
@@ -215,13 +228,13 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 			return err
 		}
 	}
-	if c.from != nil && how != handover {
-		if err := c.node.mayUninstall(ctx, how == reinstallProxy); err != nil {
+	if c.from != nil && how == reinstall {
+		if err := c.node.mayUninstall(ctx); err != nil {
 			return block(err)
 		}
 	}
 	switch {
-	case c.from == nil:
+	case c.from == nil, how == inPlace:
 		return nil
 	case how == reinstall:
 		c.unlessSuperseded(ctx, func(ctx context.Context) {
@@ -253,8 +266,8 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	if err := c.markRepair(false); err != nil {
 		return "", err
 	}
-	// A change of the proxy that has stopped halfway goes on beside the pods.
-	goesOn := c.way() == reinstallProxy && !c.node.unfinished() && bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable])
+	// An older release's change of the mode that has stopped halfway goes on beside the pods.
+	goesOn := c.way() == inPlace && !c.node.unfinished() && bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable])
 	if err := c.markRepair(c.node.partial() && !goesOn); err != nil {
 		return "", err
 	}
@@ -276,25 +289,35 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 			return "", c.goBack(ctx, handover, err)
 		}
 		return "cleave was upgraded", c.keep()
-	case how == reinstallProxy:
+	case how == inPlace:
 		if c.from, err = c.upgradeProgram(ctx); err != nil {
 			return "", err
 		}
+		if err := c.alter(ctx, c.to, c.now); err != nil {
+			return "", c.goBackAfter(ctx, how, err)
+		}
+		return changed, c.keep()
 	}
 	if c.from != nil {
-		if err := c.uninstall(ctx, c.from, how, nil); err != nil {
+		if err := c.uninstall(ctx, c.from, nil); err != nil {
 			return "", err
 		}
 	}
 	if c.now.Uninstall {
 		return uninstalled, drop(filepath.Join(c.dir, current))
 	}
-	if err := c.install(ctx, c.to, c.now); errors.Is(err, nodeinstall.ErrPressure) {
-		return "", block(c.goBack(ctx, how, err)) // the node has filled meanwhile, which is no fault of the release
-	} else if err != nil {
-		return "", c.goBack(ctx, how, err)
+	if err := c.install(ctx, c.to, c.now); err != nil {
+		return "", c.goBackAfter(ctx, how, err)
 	}
 	return "cleave was installed", c.keep()
+}
+
+// goBackAfter is [change.goBack]. A node that has filled meanwhile is only blocked, since that is no fault of the release.
+func (c change) goBackAfter(ctx context.Context, how way, why error) error {
+	if errors.Is(why, nodeinstall.ErrPressure) {
+		return block(c.goBack(ctx, how, why))
+	}
+	return c.goBack(ctx, how, why)
 }
 
 // afterInterruption rolls the change back. It does not if that would take the split snapshotter from the pods that have started
@@ -306,15 +329,22 @@ func (c change) afterInterruption(ctx context.Context) (outcome string, _ error)
 		return "", block(fmt.Errorf("%w, and the node has the version before again", why))
 	}
 	if err == nil && c.now.Uninstall && !c.node.installed() { // only its files are left
-		if err := c.uninstall(ctx, c.from, reinstall, nil); err != nil {
+		if err := c.uninstall(ctx, c.from, nil); err != nil {
 			return "", err
 		}
 		return uninstalled, drop(filepath.Join(c.dir, current))
 	}
 	how := c.way()
-	if err == nil && how == reinstall && slices.Contains(c.now.Flags, splitFlag) && !c.now.Uninstall && c.node.installed() && !c.node.partial() && c.has(c.to, c.now) {
+	now := optionsOf(c.now.Flags)
+	written := err == nil && !c.now.Uninstall && c.node.installed() && !c.node.partial() && c.has(c.to, c.now)
+	switch {
+	case written && how == reinstall && (now.Split || moves(now)):
 		if err = c.node.upgrade(ctx, false); err == nil {
 			return "cleave was installed", c.keep()
+		}
+	case written && how == inPlace && c.node.moved():
+		if err = c.alter(ctx, c.to, c.now); err == nil {
+			return changed, c.keep()
 		}
 	}
 	return "", c.goBack(ctx, how, errors.Join(why, err))
@@ -331,7 +361,7 @@ func (c change) has(v version, w Spec) bool {
 // configOf is a version's configuration, with the paths that `cleave install --redirect` has set on the node.
 func (c change) configOf(v version, w Spec) (config.Config, error) {
 	cfg, err := config.Parse(config.DefaultPath, v[config.DefaultPath])
-	if err != nil || !slices.Contains(w.Flags, redirectFlag) {
+	if err != nil || !optionsOf(w.Flags).Redirect {
 		return cfg, err
 	}
 	old, err := config.Load(filepath.Join(c.root, config.DefaultPath))
@@ -339,8 +369,8 @@ func (c change) configOf(v version, w Spec) (config.Config, error) {
 	return cfg, err
 }
 
-// upgradeProgram hands over to the new program with the old settings, and returns that version. An older program could not
-// install itself beside the snapshotter, if the node had to go back.
+// upgradeProgram hands over to the new program with the old settings, and returns that version. The units of a change are
+// those of the new program, also if the node has to go back.
 func (c change) upgradeProgram(ctx context.Context) (version, error) {
 	if bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable]) {
 		return c.from, nil
@@ -354,8 +384,8 @@ func (c change) upgradeProgram(ctx context.Context) (version, error) {
 	return between, between.write(filepath.Join(c.dir, current))
 }
 
-func (c change) uninstall(ctx context.Context, v version, how way, why error) error {
-	if err := c.node.uninstall(ctx, why, how == reinstallProxy); err != nil || how == reinstallProxy {
+func (c change) uninstall(ctx context.Context, v version, why error) error {
+	if err := c.node.uninstall(ctx, why); err != nil {
 		return err
 	}
 	return v.remove(c.root)
@@ -379,8 +409,13 @@ func ofInstall(c config.Config) any {
 
 // ofRoots are those of them that concern the split snapshotter.
 func ofRoots(c config.Config) any {
+	return []any{ofStore(c), c.Snapshotter.ImageRoot, c.Snapshotter.ContainerRoot}
+}
+
+// ofStore is [ofRoots] without the roots themselves.
+func ofStore(c config.Config) any {
 	s := c.Snapshotter
-	return []any{c.Runtime.Endpoint, c.StateDir, s.ImageRoot, s.ContainerRoot, s.Database, s.Endpoint, s.StatusEndpoint}
+	return []any{c.Runtime.Endpoint, c.StateDir, s.Database, s.Endpoint, s.StatusEndpoint}
 }
 
 // ofUnits are the other settings that the units depend on.
@@ -410,11 +445,22 @@ func (c change) upgrade(ctx context.Context, v version) error {
 		return err
 	}
 	if !c.same(ofUnits) {
-		if err := c.node.updateUnits(ctx); err != nil {
+		if err := c.node.converge(ctx, c.before.Flags); err != nil {
 			return err
 		}
 	}
 	return c.node.upgrade(ctx, !bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable]) || !c.same(ofSnapshotter))
+}
+
+// alter is [change.upgrade] for the way inPlace.
+func (c change) alter(ctx context.Context, v version, w Spec) error {
+	if err := c.put(v); err != nil {
+		return err
+	}
+	if err := c.node.converge(ctx, w.Flags); err != nil {
+		return err
+	}
+	return c.node.upgrade(ctx, !c.same(ofSnapshotter))
 }
 
 // keep makes the new version the one that the next change starts from.
@@ -436,7 +482,7 @@ func (c change) notePrevious() {
 
 // put replaces the files of an installed cleave.
 func (c change) put(v version) error {
-	if !slices.Contains(c.now.Flags, redirectFlag) {
+	if !optionsOf(c.now.Flags).Redirect {
 		return v.write(c.root)
 	}
 	cfg, err := c.configOf(v, c.now)
@@ -458,13 +504,16 @@ func (c change) goBack(ctx context.Context, how way, why error) error {
 	}
 	why = errors.New(why.Error()) // the node has changed, whatever this says
 	var err error
-	if how == reinstall {
-		_ = c.node.drain(ctx, drainOptions{replace: c.now.ReplacePods, rollback: true}) //nolint:errcheck // the uninstall says what is in its way
-	}
-	if how == handover {
+	switch how {
+	case handover:
 		err = c.upgrade(ctx, c.from)
-	} else if err = c.uninstall(ctx, c.to, how, why); err == nil && c.from != nil {
-		err = c.install(ctx, c.from, c.before)
+	case inPlace:
+		err = c.alter(ctx, c.from, c.before)
+	case reinstall:
+		_ = c.node.drain(ctx, drainOptions{replace: c.now.ReplacePods, rollback: true}) //nolint:errcheck // the uninstall says what is in its way
+		if err = c.uninstall(ctx, c.to, why); err == nil && c.from != nil {
+			err = c.install(ctx, c.from, c.before)
+		}
 	}
 	switch {
 	case err != nil:
@@ -474,6 +523,8 @@ func (c change) goBack(ctx context.Context, how way, why error) error {
 		return fmt.Errorf("%w\nGoing back failed too: %w", why, err)
 	case c.from == nil:
 		return fmt.Errorf("%w\nThe node went back and runs without cleave", why)
+	case c.node.moved() && !moves(optionsOf(c.before.Flags)):
+		return fmt.Errorf("%w\nThe node went back to the version before, and keeps containerd's files on the other disks", why)
 	}
 	return fmt.Errorf("%w\nThe node went back to the version before", why)
 }

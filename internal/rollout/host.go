@@ -53,6 +53,7 @@ func (h *host) installer() (*nodeinstall.Installer, config.Config, error) {
 	if err != nil {
 		return nil, cfg, err
 	}
+	cfg = nodeinstall.WithLayout(cfg, config.DefaultPath)
 	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
 	if err == nil {
 		in.Allow(h.restarts)
@@ -86,6 +87,11 @@ func (h *host) partial() bool {
 	return err == nil && in.Partial()
 }
 
+func (h *host) moved() bool {
+	in, _, err := h.installer()
+	return err == nil && in.Moved()
+}
+
 func (h *host) unfinished() bool {
 	in, _, err := h.installer()
 	return err == nil && in.UnfinishedSplit()
@@ -113,7 +119,7 @@ func (h *host) recover(ctx context.Context) (uninstalling bool, _ error) {
 	}
 }
 
-func (h *host) admit(ctx context.Context, cfg config.Config) error {
+func (h *host) admit(ctx context.Context, cfg config.Config, flags []string, how way) error {
 	folders := []string{filepath.Dir(systemd.Executable), systemd.VendorDir, filepath.Dir(config.DefaultPath)}
 	if !h.installed() {
 		folders = append(folders, Dir, cfg.StateDir)
@@ -130,7 +136,13 @@ func (h *host) admit(ctx context.Context, cfg config.Config) error {
 			return unchanged{unfit, errors.New(why)}
 		}
 	}
-	if !cfg.Snapshotter.Enabled() {
+	o := optionsOf(flags)
+	switch {
+	case how == inPlace, moves(o) && !h.installed():
+		return block(h.dryRun(ctx, cfg, o))
+	case how == reinstall && moves(o):
+		return block(in.CheckFolders(ctx, o))
+	case moves(o) || !cfg.Snapshotter.Enabled():
 		return nil
 	}
 	if err = checkRoots(cfg.Snapshotter); err == nil && cfg.Mode == config.ModeCRIO {
@@ -142,12 +154,30 @@ func (h *host) admit(ctx context.Context, cfg config.Config) error {
 	return block(err)
 }
 
+// dryRun returns why `cleave install` would refuse, with a configuration that is not on the node yet.
+func (h *host) dryRun(ctx context.Context, cfg config.Config, o nodeinstall.Options) error {
+	in, err := nodeinstall.New(nodeinstall.WithLayout(cfg, config.DefaultPath), h.out, nodeinstall.InstallByHand)
+	if err != nil {
+		return err
+	}
+	o.Mode, o.Program = cfg.Mode, systemd.Executable
+	plan, err := in.Plan(ctx, o)
+	if errors.Is(err, nodeinstall.ErrNothingToDo) {
+		return nil
+	}
+	if err == nil {
+		_, err = in.CheckSteps(ctx, plan.Steps)
+	}
+	return err
+}
+
 func (h *host) mayInstall(ctx context.Context, cfg config.Config, flags []string, programBytes int) error {
 	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
 	if err != nil {
 		return err
 	}
-	o := nodeinstall.Options{Mode: cfg.Mode, Split: slices.Contains(flags, splitFlag), Redirect: slices.Contains(flags, redirectFlag)}
+	o := optionsOf(flags)
+	o.Mode = cfg.Mode
 	return in.CheckInstall(ctx, o, int64(programBytes))
 }
 
@@ -159,12 +189,12 @@ func (h *host) mayCopy(ctx context.Context, cfg config.Config, programBytes int,
 	return in.CheckRoom(ctx, nodeinstall.Copies{Bytes: map[string]int64{systemd.Executable: int64(programBytes)}, First: !h.installed(), Rollback: rollback})
 }
 
-func (h *host) mayUninstall(ctx context.Context, keepSnapshotter bool) error {
+func (h *host) mayUninstall(ctx context.Context) error {
 	in, _, err := h.installer()
 	if err != nil {
 		return err
 	}
-	return in.CheckUninstall(ctx, keepSnapshotter)
+	return in.CheckUninstall(ctx)
 }
 
 // runInstall runs `cleave install`. It checks for pressure itself: before, because the installed program may be an older one
@@ -180,7 +210,7 @@ func (h *host) runInstall(ctx context.Context, cfg config.Config, flags []string
 }
 
 func (h *host) mend(ctx context.Context, flags []string, despiteBypass bool) error {
-	in, cfg, err := h.installer()
+	in, _, err := h.installer()
 	switch {
 	case err != nil:
 		return err
@@ -192,7 +222,7 @@ func (h *host) mend(ctx context.Context, flags []string, despiteBypass bool) err
 		return nil
 	}
 	fmt.Fprintln(h.out, "mending the install:", strings.Join(undone, "; "))
-	if err := h.runInstall(ctx, cfg, flags); errors.Is(err, nodeinstall.ErrPressure) {
+	if err := h.converge(ctx, flags); errors.Is(err, nodeinstall.ErrPressure) {
 		return fmt.Errorf("%s\nMending that has to wait, because %w", strings.Join(undone, "; "), err)
 	} else if err != nil {
 		return fmt.Errorf("%s\nMending that has failed: %w", strings.Join(undone, "; "), err)
@@ -202,15 +232,11 @@ func (h *host) mend(ctx context.Context, flags []string, despiteBypass bool) err
 
 // install runs the installed program, because the units get the path of the one that writes them.
 func (h *host) install(ctx context.Context, flags []string) error {
-	in, cfg, err := h.installer()
+	_, cfg, err := h.installer()
 	if err == nil {
 		err = h.run(ctx, "systemctl", "daemon-reload")
 	}
-	switch {
-	case err != nil:
-	case in.HasSplit(): // it was kept, and may have other settings now
-		err = h.run(ctx, "systemctl", "try-restart", systemd.SnapshotterService)
-	case cfg.Snapshotter.Enabled():
+	if err == nil && cfg.Snapshotter.Enabled() && !moves(optionsOf(flags)) {
 		err = makeRoots(ctx, cfg)
 	}
 	// Otherwise a kubelet that was stopped stays so until containerd has its new snapshotter.
@@ -240,12 +266,22 @@ func (h *host) upgrade(ctx context.Context, snapshotter bool) error {
 	return h.prove(ctx)
 }
 
-func (h *host) updateUnits(ctx context.Context) error {
-	in, _, err := h.installer()
+func (h *host) converge(ctx context.Context, flags []string) error {
+	in, cfg, err := h.installer()
 	if err != nil {
 		return err
 	}
-	return in.UpdateUnits(ctx)
+	in.Allow(nil)
+	o := optionsOf(flags)
+	o.Mode, o.Program = cfg.Mode, systemd.Executable
+	plan, err := in.Plan(ctx, o)
+	switch {
+	case errors.Is(err, nodeinstall.ErrNothingToDo):
+		return nil
+	case err != nil:
+		return err
+	}
+	return errors.Join(in.Summarize(ctx, h.out, plan), in.Run(ctx, plan))
 }
 
 // prove checks that the node works, and starts the page for the gateway.
@@ -295,29 +331,29 @@ func seesDisks(ctx context.Context, cfg config.Config) error {
 	return crio.VerifySummary(ctx, kubeletapi.Client{TokenFile: filepath.Join(Dir, tokenFile)}, *s.Kubelet.Answer)
 }
 
-func (h *host) uninstall(ctx context.Context, why error, keepSnapshotter bool) error {
+func (h *host) uninstall(ctx context.Context, why error) error {
 	in, cfg, err := h.installer()
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	hasDisks := cfg.Snapshotter.Enabled() || in.Moved()
+	switch {
 	case !in.Touched():
 	case why != nil:
-		err = in.TakeBack(ctx, why, keepSnapshotter)
-	case keepSnapshotter:
-		err = in.UninstallProxy(ctx)
+		err = in.TakeBack(ctx, why)
 	default:
 		plan, refused := in.UninstallPlan(ctx)
 		if err = block(refused); err == nil {
-			err = in.Run(ctx, plan)
+			err = in.Uninstall(ctx, plan)
 		}
 	}
 	if why == nil && (errors.Is(err, nodeinstall.ErrInUse) || errors.Is(err, nodeinstall.ErrPressure)) {
 		err = block(err) // a pod has come or a disk has filled meanwhile, and all was undone
 	}
-	if err != nil || keepSnapshotter {
+	if err != nil {
 		return err
 	}
-	if cfg.Snapshotter.Enabled() {
+	if hasDisks {
 		if err := removeRoots(ctx, in); err != nil {
 			fmt.Fprintln(h.out, "the roots stay:", err)
 		}

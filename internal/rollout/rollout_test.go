@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -43,6 +44,8 @@ type fake struct {
 	noRoom, noRoomLater error
 	// lastPodStays says that a drain evicts all pods but one.
 	lastPodStays bool
+	// onDisks says that containerd's files have moved.
+	onDisks bool
 }
 
 func newFake(t *testing.T) *fake {
@@ -70,12 +73,16 @@ func (f *fake) works(ctx context.Context, verb string) error {
 func (f *fake) installed() bool                              { return f.isOn }
 func (f *fake) partial() bool                                { return f.onlySnapshotter }
 func (f *fake) unfinished() bool                             { return f.notUndone }
-func (f *fake) admit(context.Context, config.Config) error   { return f.refusal }
+func (f *fake) moved() bool                                  { return f.onDisks }
 func (f *fake) upgrade(ctx context.Context, _ bool) error    { return f.works(ctx, "upgrade") }
 func (f *fake) finish(context.Context, bool) (string, error) { return "", nil }
 
 func (f *fake) mayInstall(context.Context, config.Config, []string, int) error { return f.pressure }
-func (f *fake) mayUninstall(context.Context, bool) error                       { return f.pressure }
+func (f *fake) mayUninstall(context.Context) error                             { return f.pressure }
+
+func (f *fake) admit(_ context.Context, _ config.Config, _ []string, how way) error {
+	return cmp.Or(f.refusal, block(unless(how != inPlace, f.pressure)))
+}
 
 func (f *fake) mayCopy(_ context.Context, _ config.Config, _ int, rollback bool) error {
 	return unless(rollback, f.noRoomLater)
@@ -88,15 +95,19 @@ func unless(condition bool, err error) error {
 	return err
 }
 
-func (f *fake) install(ctx context.Context, _ []string) error {
+func (f *fake) install(ctx context.Context, flags []string) error {
 	if f.latePressure != nil {
 		return f.latePressure
 	}
+	f.onDisks = moves(optionsOf(flags))
 	return f.works(ctx, "install")
 }
 
-func (f *fake) updateUnits(context.Context) error {
-	f.did = append(f.did, "update the units")
+func (f *fake) converge(_ context.Context, flags []string) error {
+	if slices.Contains(flags, "--mode=crio") && f.latePressure != nil {
+		return f.latePressure
+	}
+	f.did, f.onDisks = append(f.did, "converge"), f.onDisks || moves(optionsOf(flags))
 	return nil
 }
 
@@ -128,11 +139,8 @@ func (f *fake) drain(_ context.Context, o drainOptions) error {
 	return nil
 }
 
-func (f *fake) uninstall(_ context.Context, _ error, keepSnapshotter bool) error {
-	if keepSnapshotter {
-		f.did = append(f.did, "uninstall the proxy")
-		return nil
-	}
+func (f *fake) uninstall(context.Context, error) error {
+	f.onDisks = false
 	if f.did, f.isOn = append(f.did, "uninstall"), f.stuck; f.stuck {
 		return errors.New("containers use the split snapshotter")
 	}
@@ -270,9 +278,9 @@ func TestTheUnitsFollowTheMemoryLimit(t *testing.T) {
 	f := newFake(t)
 	for _, step := range []struct{ program, limit, did string }{
 		{"v1", "128Mi", "take, install v1, free"},
-		{"v1", "1Gi", "take, update the units, upgrade v1, free"},
+		{"v1", "1Gi", "take, converge, upgrade v1, free"},
 		{"v2", "1Gi", "take, upgrade v2, free"},
-		{"bad", "2Gi", "take, update the units, upgrade bad, update the units, upgrade v2, stop"},
+		{"bad", "2Gi", "take, converge, upgrade bad, converge, upgrade v2, stop"},
 	} {
 		f.config = "memory: {limit: " + step.limit + "}\n"
 		if did, err := f.pod(t.Context(), step.program, Spec{}); did != step.did {
@@ -286,8 +294,8 @@ func TestOptionsOfReclaimNeedNoReinstall(t *testing.T) {
 	f := newFake(t)
 	for _, step := range []struct{ option, did string }{
 		{"leftovers: true", "take, install v1, free"},
-		{"leftovers: false", "take, update the units, upgrade v1, free"},
-		{"hostFiles: [{pattern: /data/cores/core.*, minAge: 1h}]", "take, update the units, upgrade v1, free"},
+		{"leftovers: false", "take, converge, upgrade v1, free"},
+		{"hostFiles: [{pattern: /data/cores/core.*, minAge: 1h}]", "take, converge, upgrade v1, free"},
 		{"hostFiles: [{pattern: /data/cores/*.gz, minAge: 2h}]", "take, upgrade v1, free"},
 	} {
 		f.config = "reclaim: {enabled: true, " + step.option + "}\n"
@@ -349,15 +357,53 @@ func TestAnotherModeLeavesPodsAlone(t *testing.T) {
 		did     string
 	}{
 		{"v1", mode("cri"), "take, install v1, free"},
-		{"v1", mode("crio"), "take, uninstall the proxy, install v1, free"},
+		{"v1", mode("crio"), "take, converge, upgrade v1, free"},
 		{"bad", mode("cri"), "take, upgrade bad, upgrade v1, stop"},
-		{"v2", mode("cri"), "take, upgrade v2, uninstall the proxy, install v2, free"},
+		{"v2", mode("cri"), "take, upgrade v2, converge, upgrade v2, free"},
 		{"v2", Spec{Uninstall: true}, "take, free"},
 		{"v2", Spec{Uninstall: true, ReplacePods: true}, "take, uninstall, free"},
 	} {
 		if did, err := f.pod(t.Context(), step.program, step.wish); did != step.did {
 			t.Fatalf("step %d: did %q, %v; want %q", i, did, err, step.did)
 		}
+	}
+}
+
+// TestDisks: only other disks, or none, take a move back. One that was made by hand stays.
+func TestDisks(t *testing.T) {
+	t.Parallel()
+	const roots, inPlace, blocked = "snapshotter: {imageRoot: /a, containerRoot: /b}\n", "take, converge, upgrade v1, free", "take, free"
+	const anew = "take, uninstall, install v1, free"
+	type values struct{ flags, config string }
+	for name, tc := range map[string]struct {
+		from, to   values
+		byHand     bool
+		did        string
+		movedAfter bool
+	}{
+		"a move":                     {to: values{"--images=/a", roots}, did: inPlace, movedAfter: true},
+		"from roots to a move":       {from: values{splitFlag, roots}, to: values{"--images=/a", roots}, did: inPlace, movedAfter: true},
+		"from other roots to a move": {from: values{splitFlag, strings.Replace(roots, "/a", "/c", 1)}, to: values{"--images=/a", roots}, did: anew, movedAfter: true},
+		"another mode":               {from: values{"--images=/a", roots}, to: values{"--mode=crio --images=/a", roots}, did: inPlace, movedAfter: true},
+		"other disks":                {from: values{"--images=/a --containers=/a", ""}, to: values{"--images=/c --containers=/c", ""}, did: anew, movedAfter: true},
+		"the way back":               {from: values{"--images=/a", roots}, did: anew},
+		"by hand, another mode":      {byHand: true, to: values{"--mode=crio", ""}, did: inPlace, movedAfter: true},
+		"by hand, other filesystems": {byHand: true, to: values{"", "filesystems: {minAvailablePercent: 11}\n"}, did: inPlace, movedAfter: true},
+		"by hand, redirect":          {byHand: true, to: values{redirectFlag, ""}, did: blocked, movedAfter: true},
+		"not by hand, redirect":      {to: values{redirectFlag, ""}, did: anew},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFake(t)
+			f.config = tc.from.config
+			if _, err := f.pod(t.Context(), "v1", Spec{Flags: strings.Fields(tc.from.flags)}); err != nil {
+				t.Fatal(err)
+			}
+			f.config, f.onDisks = tc.to.config, f.onDisks || tc.byHand
+			if did, err := f.pod(t.Context(), "v1", Spec{Flags: strings.Fields(tc.to.flags)}); did != tc.did || f.onDisks != tc.movedAfter || (err != nil) != (did == blocked) {
+				t.Errorf("did %q, and moved is %t: %v", did, f.onDisks, err)
+			}
+		})
 	}
 }
 
@@ -418,7 +464,7 @@ func TestAnInterruptedRepair(t *testing.T) {
 
 func TestPodsOneAfterTheOther(t *testing.T) {
 	t.Parallel()
-	f, observe := newFake(t), Spec{Flags: []string{"--mode=observe"}}
+	f, redirect := newFake(t), Spec{Flags: []string{"--redirect"}}
 	for i, step := range []struct {
 		program       string
 		wish          Spec
@@ -431,8 +477,8 @@ func TestPodsOneAfterTheOther(t *testing.T) {
 		{"v1", Spec{}, "", "v1", ""},
 		{"bad2", Spec{}, "take, upgrade bad2, upgrade v1, stop", "v1", "back to the version before"},
 		{"v3", Spec{}, "take, upgrade v3, free", "v3", ""},
-		{"bad4", observe, "take, uninstall, install bad4, uninstall, install v3, stop", "v3", "back to the version before"},
-		{"v5", observe, "take, uninstall, install v5, free", "v5", ""},
+		{"bad4", redirect, "take, uninstall, install bad4, uninstall, install v3, stop", "v3", "back to the version before"},
+		{"v5", redirect, "take, uninstall, install v5, free", "v5", ""},
 		{"v5", Spec{Uninstall: true}, "take, uninstall, free", "", ""},
 		{"v6", Spec{Uninstall: true}, "take, free", "", ""},
 	} {
@@ -573,8 +619,8 @@ func TestPressureBlocksWhatRestartsTheKubelet(t *testing.T) {
 		{nil, nil, "v1", Spec{}, "take, install v1, free", "v1", false},
 		{short, nil, "v2", Spec{}, "take, upgrade v2, free", "v2", false},
 		{short, nil, "v3", crio, "take, free", "v2", true},
-		{nil, short, "v3", crio, "take, uninstall, uninstall, free", "v2", true},
-		{nil, nil, "v3", crio, "take, uninstall, install v3, free", "v3", false},
+		{nil, short, "v3", crio, "take, upgrade v3, converge, upgrade v3, free", "v3", true},
+		{nil, nil, "v3", crio, "take, converge, upgrade v3, free", "v3", false},
 		{short, nil, "v3", Spec{Uninstall: true}, "take, free", "v3", true},
 		{nil, nil, "v3", Spec{Uninstall: true}, "take, uninstall, free", "", false},
 	} {

@@ -36,7 +36,7 @@ type Beside struct {
 // Facts are all facts about a node state, with some of its holders.
 func (b Beside) Facts(state *node.State, holders []node.Holder, now time.Time) assessment.Facts {
 	facts := state.ToAssess(holders, now)
-	facts.Decisions, facts.Kubelet.OneDisk, facts.DiskPressure = b.Decisions, b.ImagesUnwatched, b.Pressure.on()
+	facts.Decisions, facts.Kubelet.ImagesUnwatched, facts.DiskPressure = b.Decisions, b.ImagesUnwatched, b.Pressure.on()
 	facts.PullFails = b.Failures.pullFails()
 	return facts
 }

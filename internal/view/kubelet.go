@@ -17,7 +17,7 @@ type KubeletStatus struct {
 	Unreadable bool `json:"unreadable,omitempty"`
 	// SeesContainerFS says that it tells the disk of writable layers from that of images.
 	SeesContainerFS bool `json:"seesContainerFS,omitempty"`
-	// ImagesUnwatched says that it takes its own disk for the only one, although images are on another.
+	// ImagesUnwatched says that it takes the disk of the writable layers for that of the images too, which are on another.
 	ImagesUnwatched bool `json:"imagesUnwatched,omitempty"`
 	// ImageGCHighPercent is how full the disk of images gets before it deletes some.
 	ImageGCHighPercent int32 `json:"imageGCHighPercent,omitempty"`

@@ -23,8 +23,8 @@ type KubeletRanking struct {
 }
 
 // RankAsKubelet ranks pods by the kubelet's rules, for the layout and the usage that it sees. Its
-// own figures are up to a minute older (KSS-24). oneDisk says that it takes its own disk for the only one.
-func RankAsKubelet(state *node.State, pods kube.View, oneDisk bool, now time.Time) (k KubeletRanking, _ error) {
+// own figures are up to a minute older (KSS-24). imagesUnwatched is as in [KubeletStatus].
+func RankAsKubelet(state *node.State, pods kube.View, imagesUnwatched bool, now time.Time) (k KubeletRanking, _ error) {
 	s := state.Kubelet.Settings
 	if s == nil {
 		return k, errors.New("no kubelet was found, so no pod is evicted: `cleave status` and `cleave du` work without one")
@@ -45,8 +45,8 @@ func RankAsKubelet(state *node.State, pods kube.View, oneDisk bool, now time.Tim
 	}
 	in.Summary.NodeFS, in.Summary.ImageFS = stats(fsstats.NodeFS), stats(fsstats.ImageFS)
 	switch {
-	case oneDisk:
-		in.Summary.ImageFS, in.Layout = in.Summary.NodeFS, &engine.Detected{}
+	case imagesUnwatched:
+		in.Summary.ImageFS, in.Layout = stats(fsstats.ContainerFS), &engine.Detected{ImageApart: in.Layout.ContainerOffNode}
 	case s.SeesContainerFS():
 		in.Summary.ContainerFS = stats(fsstats.ContainerFS)
 	default:

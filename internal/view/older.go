@@ -29,7 +29,7 @@ func (s *Status) UnmarshalJSON(data []byte) error {
 // AssessOlder assesses a status by the keys that an older cleave sends.
 func (s *Status) AssessOlder(now time.Time) {
 	k := cmp.Or(s.Kubelet, &KubeletStatus{})
-	kubelet := assessment.Kubelet{Found: k.found(), Assumed: !k.found() || k.Unreadable, SeesContainerFS: k.SeesContainerFS, OneDisk: k.ImagesUnwatched}
+	kubelet := assessment.Kubelet{Found: k.found(), Assumed: !k.found() || k.Unreadable, SeesContainerFS: k.SeesContainerFS, ImagesUnwatched: k.ImagesUnwatched}
 	for _, text := range k.Thresholds {
 		if t, ok := readThreshold(text); ok {
 			kubelet.Thresholds = append(kubelet.Thresholds, t)
@@ -49,8 +49,11 @@ func (s *Status) AssessOlder(now time.Time) {
 
 // WithKubelet is the status for a kubelet that its cleave has not found yet.
 func (s Status) WithKubelet(k node.Kubelet, now time.Time) Status {
+	facts := k.ToAssess()
+	facts.ImagesUnwatched = s.Kubelet != nil && s.Kubelet.ImagesUnwatched && facts.Found && facts.SeesContainerFS == s.Kubelet.SeesContainerFS
 	s.Kubelet, s.Filesystems = KubeletOf(k), slices.Clone(s.Filesystems)
-	s.reassess(k.ToAssess(), now)
+	s.Kubelet.ImagesUnwatched = facts.ImagesUnwatched
+	s.reassess(facts, now)
 	return s
 }
 

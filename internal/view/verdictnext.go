@@ -30,7 +30,7 @@ func (s Status) NextPods(f FilesystemStatus) *NextPods {
 	case s.Reclaim != nil:
 		return nextOn(s.Reclaim.Next, f)
 	case s.Kubelet != nil:
-		return nextOn(s.Kubelet.Next, f)
+		return s.kubeletsNextOn(f)
 	}
 	return nil
 }
@@ -127,32 +127,27 @@ func (s Status) kubeletNext(short Disk, f FilesystemStatus) string {
 		}
 		return "no kubelet was found, and cleave only reports: nothing is deleted or evicted"
 	}
-	oneDisk := s.Kubelet.ImagesUnwatched
-	if oneDisk && slices.Contains(f.Roles, fsstats.ImageFS) {
+	if s.Kubelet.SeesContainerFS && s.Mode == ModeNone && s.Runtime.Name == "containerd" {
+		return "the kubelet evicts nothing: it takes containerd for CRI-O, and cleave does not answer for it (`cleave bypass --off`)"
+	}
+	unwatched := s.Kubelet.ImagesUnwatched
+	if unwatched && slices.Contains(f.Roles, fsstats.ImageFS) && !meetsNodeFS(short) {
+		if s.Mode == ModeNone {
+			return "the kubelet does nothing, and cleave is not running: `cleave prune` deletes unused images"
+		}
 		return "the kubelet does nothing; cleave deletes unused images by the kubelet's settings"
 	}
 	if short.Mark() == nil || !short.Watched {
 		return "the kubelet does nothing: none of its thresholds covers this shortage"
 	}
-	layout := map[fsstats.LayoutKind]engine.Layout{
-		fsstats.LayoutSingle: engine.Single, fsstats.LayoutDedicated: engine.Dedicated, fsstats.LayoutSplit: engine.Split, fsstats.LayoutSeparate: engine.Separate,
-	}[s.Layout]
-	signal := short.Mark().Signal
-	if oneDisk {
-		layout = engine.Single
-	} else if !s.Kubelet.SeesContainerFS && (layout == engine.Split || layout == engine.Separate) {
-		layout = engine.Dedicated // KSS-2
-		if signal = engine.NodeFSAvailable; slices.Contains(f.Roles, fsstats.ImageFS) {
-			signal = engine.ImageFSAvailable
-		}
-	}
+	layout, signal := s.kubeletsView(f, short.Mark().Signal)
 	var first []string
 	for _, r := range engine.ReclaimFor(signal, layout) {
 		first = append(first, string(r))
 	}
 	link, then := "; if that is not enough, it ", "evicts pods"
-	blind := !oneDisk && !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS)
-	switch n := nextOn(s.Kubelet.Next, f); {
+	blind := !unwatched && !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS)
+	switch n := s.kubeletsNextOn(f); {
 	case n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes: // there is no ranking for this shortage
 	case n.NoVictim != "" || len(n.Pods) == 0:
 		link, then = ", and ", "evicts no pod: "+cmp.Or(n.NoVictim, "none uses this disk")
@@ -165,6 +160,45 @@ func (s Status) kubeletNext(short Disk, f FilesystemStatus) string {
 		return "the kubelet " + then
 	}
 	return "the kubelet deletes " + strings.Join(first, " and ") + link + then
+}
+
+// meetsNodeFS reports whether a disk is below a threshold of nodefs.
+func meetsNodeFS(d Disk) bool {
+	return slices.ContainsFunc(d.Marks, func(m assessment.Mark) bool { return m.Met && node.RoleOf(m.Signal) == fsstats.NodeFS })
+}
+
+// kubeletsRoles are those that the kubelet takes a filesystem to have.
+func (s Status) kubeletsRoles(f FilesystemStatus) []fsstats.Role {
+	if !s.Kubelet.ImagesUnwatched {
+		return f.Roles
+	}
+	roles := slices.DeleteFunc(slices.Clone(f.Roles), func(r fsstats.Role) bool { return r == fsstats.ImageFS })
+	if slices.Contains(roles, fsstats.ContainerFS) {
+		roles = append(roles, fsstats.ImageFS)
+	}
+	return roles
+}
+
+// kubeletsNextOn are the pods that the kubelet would evict from a filesystem first.
+func (s Status) kubeletsNextOn(f FilesystemStatus) *NextPods {
+	f.Roles = s.kubeletsRoles(f)
+	return nextOn(s.Kubelet.Next, f)
+}
+
+// kubeletsView returns the layout that the kubelet sees, and its signal for a filesystem's own.
+func (s Status) kubeletsView(f FilesystemStatus, signal engine.Signal) (engine.Layout, engine.Signal) {
+	layout := map[fsstats.LayoutKind]engine.Layout{
+		fsstats.LayoutSingle: engine.Single, fsstats.LayoutDedicated: engine.Dedicated, fsstats.LayoutSplit: engine.Split, fsstats.LayoutSeparate: engine.Separate,
+	}[s.Layout]
+	switch {
+	case s.Kubelet.ImagesUnwatched && layout == engine.Split:
+		return engine.Single, signal
+	case s.Kubelet.SeesContainerFS, layout != engine.Split && layout != engine.Separate:
+		return layout, signal
+	case slices.Contains(s.kubeletsRoles(f), fsstats.ImageFS):
+		return engine.Dedicated, engine.ImageFSAvailable // KSS-2
+	}
+	return engine.Dedicated, engine.NodeFSAvailable
 }
 
 // evicts names the first pod of the kubelet's ranking.

@@ -58,11 +58,10 @@ func (c *Cluster) Join(ctx context.Context, o NodeOptions) (*Node, error) {
 }
 
 // Join runs kubeadm join on a node from Boot, and returns when the node is ready.
-func (n *Node) Join(ctx context.Context) error {
+func (n *Node) Join(ctx context.Context, flags ...string) error {
 	// The preflight checks are about the host's kernel.
-	_, err := n.Run(ctx, "kubeadm", "join", n.cluster.apiServer(n.Machine), "--token", n.cluster.token,
-		"--discovery-token-unsafe-skip-ca-verification", "--ignore-preflight-errors=all")
-	if err != nil {
+	join := []string{"kubeadm", "join", n.cluster.apiServer(n.Machine), "--token", n.cluster.token, "--discovery-token-unsafe-skip-ca-verification", "--ignore-preflight-errors=all"}
+	if _, err := n.Run(ctx, append(join, flags...)...); err != nil {
 		return n.explain(ctx, err)
 	}
 	return n.awaitReady(ctx)

@@ -26,6 +26,23 @@ func (c *Contents) NeedPull(namespace, snapshotter string) map[string][]string {
 	return out
 }
 
+// Unpacks reports whether a namespace has an image with an ID that is unpacked for a snapshotter, or can be.
+func (c *Contents) Unpacks(namespace, snapshotter, id string) bool {
+	s := &store{contents: c, byName: map[name]int32{}}
+	s.list()
+	for n, ns := range c.Namespaces {
+		for _, image := range ns.Images {
+			if ns.Name != namespace {
+				break
+			}
+			if g, _ := s.resolve(int32(n), image.Target); len(g.documents) > 0 && g.documents[len(g.documents)-1] == id {
+				return len(g.layers) == len(g.chainIDs) && s.unpacks(int32(n), &g, snapshotter)
+			}
+		}
+	}
+	return false
+}
+
 // unpacks reports whether an image is unpacked for a snapshotter or can be.
 func (s *store) unpacks(n int32, g *group, snapshotter string) bool {
 	if len(g.layers) != len(g.chainIDs) {

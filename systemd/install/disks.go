@@ -36,7 +36,7 @@ type Disks struct {
 	Images, Containers string
 	// Evict switches cleave's evictions on, and CorrectEvictions only those that mode crio needs.
 	Evict, CorrectEvictions bool
-	// Kubelet is the unit of a kubelet that has to find out anew which disks it has; empty if none has to.
+	// Kubelet is the unit of the kubelet, which is restarted if it has to find out anew which disks it has; empty if there is none.
 	Kubelet string
 }
 
@@ -56,85 +56,63 @@ func (d *Disks) settings() (values []setting) {
 
 func (d *Disks) do(what string) []transaction.Action { return do(VerbDisks, what, d.Layout) }
 
-// beginMove copies the images, and prepares containerd's next start to complete the move.
-func (p *planner) beginMove(w Wish) error {
-	d, units := w.Disks, []string{w.ContainerdUnit}
-	if d.Images != "" {
-		units = append(units, systemd.SnapshotterService)
-	}
-	edits := []transaction.Edit{dropInEdit(systemd.File{Name: systemd.RootsDropIn})}
-	for _, unit := range units {
-		f, err := systemd.DisksDropIn(unit, w.Executable, d.StateDir)
-		if err != nil {
-			return err
+// beginMove writes the drop-ins that mount the disks. Before a move it also copies the images, and prepares containerd's next
+// start to complete the move.
+func (p *planner) beginMove() {
+	d := p.w.Disks
+	if !p.d.moves {
+		if len(p.d.files[ofDisks]) > 0 {
+			p.add(transaction.Step{Title: reloadTitle, Undo: do(VerbDaemonReload)})
+			p.write(ofDisks)
+			p.add(transaction.Step{Title: reloadTitle, Do: do(VerbDaemonReload)})
 		}
-		edits = append(edits, dropInEdit(f))
+		return
 	}
-	steps, err := p.edits(edits)
-	if err != nil {
-		return err
-	}
-	runtime := w.Runtime
-	if w.Redirect != nil {
-		runtime = w.Redirect.From
-	}
-	back := slices.Concat(d.do(DisksBack), do(VerbRestart, w.ContainerdUnit), check(CheckRuntime, runtime))
+	back := slices.Concat(d.do(DisksBack), p.restartContainerd(p.runtimeBefore()))
 	if d.Kubelet != "" {
 		back = append(back, do(VerbRestart, d.Kubelet)...)
 	}
 	p.add(transaction.Step{Title: d.Copy, Do: d.do(DisksCopy)})
-	p.add(transaction.Step{Title: "make systemd reload its units", Undo: do(VerbDaemonReload)})
-	p.plan.Steps = append(p.plan.Steps, steps...)
+	p.add(transaction.Step{Title: reloadTitle, Undo: do(VerbDaemonReload)})
+	p.write(ofDisks)
 	p.add(transaction.Step{Title: "move containerd's files back to its root", Undo: back})
 	p.add(transaction.Step{Title: d.Use, Do: append(d.do(DisksUse), do(VerbDaemonReload)...)})
-	return nil
 }
 
-// endMove restarts containerd and the kubelet, unless other steps do, and gives the old disk its room back.
-func (p *planner) endMove(w Wish) {
-	if k := w.Disks.Kubelet; k != "" && !p.restarts(k) {
-		p.add(transaction.Step{Title: "make the kubelet look at its disks again", Do: do(VerbRestart, k)})
+// switchOver restarts containerd for a move or for new drop-ins, unless a step does already.
+func (p *planner) switchOver() {
+	if !p.d.moves && len(p.d.files[ofDisks]) == 0 {
+		return
 	}
-	p.add(transaction.Step{Title: "delete the old copies; what running containers use goes when they end", Do: w.Disks.do(DisksFree)})
-}
-
-// switchOver restarts containerd for a move, unless a step does already.
-func (p *planner) switchOver(w Wish) {
-	if !p.restarts(w.ContainerdUnit) {
-		p.add(transaction.Step{Title: "restart containerd; containers keep running", Do: append(do(VerbRestart, w.ContainerdUnit), check(CheckRuntime, w.Runtime)...)})
+	if !p.restarts(p.w.ContainerdUnit) {
+		p.add(transaction.Step{Title: "restart containerd; containers keep running", Do: p.restartContainerd(p.w.Runtime)})
 	}
-	if w.Disks.Images != "" { // it has a database only now
+	if p.w.Disks.Images != "" { // after a move it has a database only now
 		p.add(transaction.Step{Title: "start " + systemd.SnapshotterService, Do: append(do(VerbStart, systemd.SnapshotterService), check(CheckSnapshotter)...)})
 	}
 }
 
-func (p *planner) restarts(unit string) bool {
-	return slices.ContainsFunc(p.plan.Steps, func(s transaction.Step) bool {
-		return slices.ContainsFunc(s.Do, func(a transaction.Action) bool { return a.Verb == VerbRestart && a.Args[0] == unit })
-	})
+// endMove restarts the kubelet if it has other disks now, unless a step does already, and gives the old disk its room back.
+func (p *planner) endMove() {
+	d := p.w.Disks
+	if d == nil {
+		return
+	}
+	if d.Kubelet != "" && p.changesKubeletsDisks() && !p.restarts(d.Kubelet) {
+		p.add(transaction.Step{Title: "make the kubelet look at its disks again", Do: do(VerbRestart, d.Kubelet)})
+	}
+	if p.d.moves {
+		p.add(transaction.Step{Title: "delete the old copies; what running containers use goes when they end", Do: d.do(DisksFree)})
+	}
 }
 
-// Move plans [Wish.Disks] on a node that has an install, with the split snapshotter if the move needs it.
-func (i Installer) Move(r transaction.Record, w Wish) (Plan, error) {
-	p := &planner{root: w.Root, plan: Plan{kind: kindInstall, again: true, earlier: r.Steps, made: r.Made, note: r.Note, Notes: w.Notes}}
-	if err := p.beginMove(w); err != nil {
-		return Plan{}, err
+// changesKubeletsDisks reports whether the kubelet is told of other disks afterwards. It asks only once. In mode crio it is told
+// the roots of the split snapshotter, whichever of them containerd names.
+func (p *planner) changesKubeletsDisks() bool {
+	dropIn := p.d.edit(ofContainerd, purposeContainerd)
+	wasSplit := p.w.Disks.Images != "" && (dropIn == nil || dropIn.Before != nil)
+	if wasSplit && p.w.Mode == "crio" {
+		return false
 	}
-	p.switchOver(w)
-	edit, err := p.config(w)
-	if err != nil {
-		return Plan{}, err
-	}
-	if edit != nil {
-		steps, err := p.edits([]transaction.Edit{*edit})
-		if err != nil {
-			return Plan{}, err
-		}
-		for _, s := range steps {
-			restart := do(verbTryRestart, systemd.Service)
-			p.plan.Steps = append(p.plan.Steps, transaction.Step{Title: "restart cleave", Undo: restart}, s, transaction.Step{Title: "restart cleave", Do: restart})
-		}
-	}
-	p.endMove(w)
-	return p.plan, nil
+	return p.d.moves || dropIn != nil
 }

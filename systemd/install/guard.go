@@ -45,13 +45,15 @@ func guardOf(r transaction.Record) (g transaction.Guard, found bool) {
 		})
 		return g, g.Step >= 0
 	}
-	dropIn := slices.IndexFunc(r.Steps, is(purposeContainerd))
+	own := r.Steps[r.Kept():]
+	adds := slices.IndexFunc(own, func(s transaction.Step) bool { return is(purposeContainerd)(s) && s.Edit.Before == nil })
+	dropIn := r.Kept() + adds
 	g = transaction.Guard{Step: dropIn - 1, Needs: dropIn + 2} // with containerd's restart
-	if slices.ContainsFunc(r.Steps, is(purposeRedirect)) {
+	if slices.ContainsFunc(own, is(purposeRedirect)) {
 		// The kubelet reaches a containerd that has moved only through cleave.
 		g = transaction.Guard{Step: dropIn - 2, Needs: len(r.Steps)}
 	}
-	return g, dropIn >= r.Kept()
+	return g, adds >= 0
 }
 
 func has(actions []transaction.Action, verb string) bool {

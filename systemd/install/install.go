@@ -1,12 +1,10 @@
 package install
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
@@ -66,7 +64,7 @@ func (i Installer) Installing() bool {
 	return err == nil && kind == kindInstall
 }
 
-// Run executes a plan of [Make] or [Installer.Undo]. If a step fails, everything is restored
+// Run executes a plan of [Make], [Installer.Change] or [Installer.Undo]. If a step fails, everything is restored
 // ([transaction.Failure]), unless there is no way back ([Installer.Repaired]).
 func (i Installer) Run(ctx context.Context, p Plan) (err error) {
 	if p.reverts {
@@ -93,6 +91,11 @@ func (i Installer) Run(ctx context.Context, p Plan) (err error) {
 	if len(p.earlier) > 0 {
 		r = r.Keep(p.earlier, p.made)
 	}
+	if p.record != nil {
+		if r, err = r.Becoming(p.record); err != nil {
+			return err
+		}
+	}
 	tell := func(title string) {
 		if !slices.ContainsFunc(p.Steps, func(s transaction.Step) bool { return s.Title == title && p.offline && !p.shown(s) }) {
 			i.Tell(title)
@@ -118,12 +121,11 @@ func (i Installer) run(ctx context.Context, t *transaction.Transaction, kind str
 	if kind != kindInstall {
 		return t.Run(ctx, i.Performer, "", recordName)
 	}
-	steps := t.Record().Steps
-	if err := t.Run(ctx, i.Performer, recordName, ""); err != nil || !slices.ContainsFunc(steps, replacesOptions) {
+	if err := t.Run(ctx, i.Performer, recordName, ""); err != nil {
 		return err
 	}
-	// The uninstall of an older release restores whatever the record has.
-	return t.Amend(recordName, asFirstInstall(steps))
+	// The uninstall of an older release reverses whatever steps the file has.
+	return t.Amend(recordName, asFirstInstall)
 }
 
 // Resume completes an interrupted transaction, after a power cut for example. It reports whether
@@ -172,116 +174,4 @@ func (i Installer) revert(ctx context.Context, release bool) (found bool, err er
 		return true, fmt.Errorf("some steps could not be undone: %w", errors.Join(left...))
 	}
 	return true, nil
-}
-
-// Undo plans an uninstall, from the record of the install and the present files. A file that is as
-// the install left it is restored byte for byte. In a file that was changed since, only the
-// kubelet's endpoint is restored. inUse are the containers that use the split snapshotter: if there
-// are any, the uninstall is refused. It also undoes an unfinished install that has got as far as that snapshotter.
-func (i Installer) Undo(inUse []string) (Plan, error) {
-	if p, found := i.undoUnfinished(); found && len(inUse) == 0 {
-		return p, nil
-	}
-	r, err := i.undoable()
-	if err != nil {
-		return Plan{}, err
-	}
-	if err := refused("containers use the split snapshotter; remove their pods (kubectl drain) and try again", inUse); err != nil {
-		return Plan{}, err
-	}
-	return i.reversed(Plan{kind: kindUninstall, leave: r.Made}, r.Steps)
-}
-
-// undoable is the record of the install, if it can be undone now.
-func (i Installer) undoable() (transaction.Record, error) {
-	if err := i.Ready(); err != nil {
-		return transaction.Record{}, err
-	}
-	r, err := i.Installed()
-	if err != nil || r == nil {
-		return transaction.Record{}, cmp.Or(err, ErrNotInstalled)
-	}
-	return *r, nil
-}
-
-// reversed adds to a plan what undoes steps of an install.
-func (i Installer) reversed(p Plan, steps []transaction.Step) (Plan, error) {
-	var reasons []string
-	for _, s := range slices.Backward(asFirstInstall(steps)) { // a power cut may have kept an update from amending the record
-		step := transaction.Step{Title: s.UndoTitle(), Do: s.Undo, Undo: s.Do}
-		if s.Edit != nil {
-			if s.Edit.Purpose == purposeContainerd {
-				p.Steps = append(p.Steps, releaseStep())
-			}
-			edit, note, err := i.reverse(*s.Edit)
-			if err != nil {
-				reasons = append(reasons, err.Error())
-				continue
-			}
-			if note != "" {
-				p.Notes = append(p.Notes, note)
-			}
-			step.Edit = edit
-		}
-		if step.Edit != nil || len(step.Do) > 0 || len(step.Undo) > 0 {
-			p.Steps = append(p.Steps, step)
-		}
-	}
-	return p, refused("files were edited since the install", reasons)
-}
-
-// reverse is the edit that undoes one of the install's; nil if there is nothing to do, with a note
-// if users would not expect that.
-func (i Installer) reverse(e transaction.Edit) (_ *transaction.Edit, note string, _ error) {
-	now, err := transaction.Read(i.Place, e.Path)
-	if err != nil {
-		return nil, "", err
-	}
-	back := e.Reversed()
-	switch {
-	case equal(now, e.After):
-		return &back, "", nil
-	case equal(now, e.Before):
-		return nil, "", nil
-	case now == nil:
-		return nil, e.Path + " no longer exists", nil
-	case e.Purpose == purposeRedirect:
-		return nil, "", fmt.Errorf("%s was edited: move your changes to another file, then try again", e.Path)
-	case e.Purpose == purposeContainerd:
-		return nil, "", fmt.Errorf("%s was edited: remove it, or replace it with `cleave containerd-config --write`", e.Path)
-	case e.Purpose == purposeKubelet:
-		return restoreEndpoint(e, string(*now))
-	}
-	return nil, e.Path + " was edited since the install and stays unchanged", nil
-}
-
-// restoreEndpoint restores only the endpoint in a file that was changed since.
-func restoreEndpoint(e transaction.Edit, now string) (*transaction.Edit, string, error) {
-	switch n := strings.Count(now, e.New); {
-	case n == 0:
-		return nil, e.Path + " no longer has cleave's socket and stays unchanged", nil
-	case n > 1:
-		return nil, "", fmt.Errorf("%s has cleave's socket %d times: change it back to %s by hand", e.Path, n, e.Old)
-	case e.Before == nil:
-		return nil, "", fmt.Errorf("%s was created by cleave and has additions: move them to another file and delete this one", e.Path)
-	}
-	var after string
-	if e.Old != "" {
-		after = strings.Replace(now, e.New, e.Old, 1)
-	} else {
-		for line := range strings.Lines(now) {
-			if !strings.Contains(line, e.New) {
-				after += line
-			}
-		}
-	}
-	before, text := []byte(now), []byte(after)
-	return &transaction.Edit{Path: e.Path, Before: &before, After: &text, Mode: e.Mode, Purpose: e.Purpose, Old: e.New, New: e.Old}, "", nil
-}
-
-func equal(a, b *[]byte) bool {
-	if a == nil || b == nil {
-		return a == b
-	}
-	return string(*a) == string(*b)
 }

@@ -23,7 +23,7 @@ func (i Installer) UndoStopped(containerdUnit string, repair transaction.Step) (
 	needsRuntime := func(a transaction.Action) bool {
 		return slices.Contains([]string{VerbRestart, VerbCheck, VerbRelease, VerbDisks}, a.Verb)
 	}
-	steps, checks, kubelet := []transaction.Step{repair}, map[string][]transaction.Action{}, r.Note["kubelet"]
+	steps, checks, kubelet := []transaction.Step{repair}, map[string][]transaction.Action{}, r.Note[noteKubelet]
 	for _, s := range p.Steps {
 		for _, a := range s.Do {
 			if a.Verb == VerbCheck { // the last one of its kind has the restored socket

@@ -69,7 +69,7 @@ func TestRollback(t *testing.T) {
 			}
 			restarts := &install.Restarts{May: may}
 			in.Allow(restarts)
-			return fmt.Sprint(errors.Join(in.TakeBack(t.Context(), errors.New("it was killed"), false), restarts.StartKubelet(t.Context())))
+			return fmt.Sprint(errors.Join(in.TakeBack(t.Context(), errors.New("it was killed")), restarts.StartKubelet(t.Context())))
 		}
 	}
 	const named = "static pod default/"

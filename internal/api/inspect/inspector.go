@@ -67,10 +67,10 @@ type Inspector struct {
 	Reclaim *reclaiming.Service
 	Pins    *pins.Pins
 	Peaks   *peaks.Watcher
-	// ImagesUnwatched says in mode crio that the kubelet has only its own disk. ForCRIO does what that mode
+	// ImagesUnwatched says in mode crio that the kubelet has only its own disk. Passive does what that mode
 	// needs of reclaim, if Reclaim is nil. Both are nil in other modes.
 	ImagesUnwatched func() bool
-	ForCRIO         *reclaiming.Service
+	Passive         *reclaiming.Service
 	// Unpullable and LastUsage are kept up to date for those two as well.
 	Unpullable *unpullable.Images
 	LastUsage  *lastusage.Memory
@@ -147,7 +147,9 @@ func (in *Inspector) rankAsKubelet(state *node.State) (view.KubeletRanking, erro
 	return view.RankAsKubelet(state, in.node.Pods(), in.imagesUnwatched(), time.Now())
 }
 
-func (in *Inspector) imagesUnwatched() bool { return in.ImagesUnwatched != nil && in.ImagesUnwatched() }
+func (in *Inspector) imagesUnwatched() bool {
+	return in.node.State().ImagesUnwatched() || in.ImagesUnwatched != nil && in.ImagesUnwatched()
+}
 
 // Note adds an event to the history, if that keeps its kind. It does not block.
 func (in *Inspector) Note(e explain.Event) { in.history.note(e) }
@@ -155,7 +157,7 @@ func (in *Inspector) Note(e explain.Event) { in.history.note(e) }
 // Metrics are the present values of the metrics about a node state and the proxy's calls. It does not block.
 func (in *Inspector) Metrics(state *node.State, calls proxy.Counters) web.Values {
 	facts := metrics.Facts{
-		State: state, Assessment: in.assess(state).Assessment, Reclaim: in.reclaimStatus(cmp.Or(in.Reclaim.Status(), in.ForCRIO.Corrections())),
+		State: state, Assessment: in.assess(state).Assessment, Reclaim: in.reclaimStatus(cmp.Or(in.Reclaim.Status(), in.Passive.Corrections())),
 		HostWriters: &in.hostWriters, KubeletEvictions: in.evicted.lastTimes(),
 		Pods: in.pods, Images: in.images.Images(), Proxy: calls,
 	}

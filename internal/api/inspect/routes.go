@@ -57,7 +57,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"GET " + api.PeaksPath:       api.Without(in.peakUsage),
 		"POST " + api.CollectPath:    api.With(in.Reclaim.Collect),
 		"POST " + api.PrunedPath:     api.With(in.notePrune),
-		"POST " + api.PausePath:      api.With(cmp.Or(in.Reclaim, in.ForCRIO).Pause),
+		"POST " + api.PausePath:      api.With(cmp.Or(in.Reclaim, in.Passive).Pause),
 	}
 }
 

@@ -30,3 +30,11 @@ func (r *Service) NRI() *bool {
 	}
 	return new(r.gate.Connected())
 }
+
+// AlsoWhileBypassed lets images be deleted while the kubelet calls the runtime itself, by what stands in for its calls then. That
+// is for a disk of images that the kubelet does not watch, which would fill up otherwise.
+func (r *Service) AlsoWhileBypassed(events *snapshot.Reader) {
+	n := r.opt.Node
+	bypassed := func() bool { k := n.Settings(); return k != nil && !n.Proxied(*k) }
+	reclaimer.WhileBypassed(r.reclaimer, &prune.Demand{Node: n}, events.ImageRemovals, bypassed)
+}

@@ -1,4 +1,4 @@
-// Package reclaiming is what reclaim.enabled adds to a process, and the part of it that mode crio needs. It runs the loop of internal/evict on
+// Package reclaiming is what reclaim.enabled adds to a process, and the part of it that two disks need. It runs the loop of internal/evict on
 // the node, passes its reports to the flight recorder, the history and the cluster, and answers
 // requests about it.
 package reclaiming
@@ -63,7 +63,7 @@ type Options struct {
 	Note          func(explain.Event)
 	ImagesDeleted func()
 	Describer     Describer
-	// ImagesUnwatched says that the kubelet was told that its own disk is the only one. It does not block, and may be nil.
+	// ImagesUnwatched says that the kubelet does not watch the disk of images. It does not block, and may be nil.
 	ImagesUnwatched func() bool
 	Log             *zap.Logger
 }
@@ -182,7 +182,7 @@ func (r *Service) Poll() (*engine.Summary, error) { return r.opt.Observer.Pollin
 // Observe implements [evict.Node].
 func (r *Service) Observe() node.Observation {
 	cfg, down := r.opt.Config, r.withoutKubelet()
-	o := r.opt.Node.Observe(node.Observing{FromRuntime: cfg.Reclaim.EvictBy == config.EvictStandalone, OneDisk: r.Unwatched()})
+	o := r.opt.Node.Observe(node.Observing{FromRuntime: cfg.Reclaim.EvictBy == config.EvictStandalone, ImagesUnwatched: r.Unwatched()})
 	if s := r.opt.Node.Settings(); s != nil {
 		o.Images = reclaim.ImagePolicy(*s)
 	}

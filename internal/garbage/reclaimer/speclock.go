@@ -19,6 +19,31 @@ func WithoutProxy(r *reclaim.Reclaimer, demand reclaim.ImageDemand, removals fun
 	r.Images.Lock = &specLock{ImageLock: r.Images.Lock, demand: demand, removals: removals, collect: r.Images.Store.Collect}
 }
 
+// WhileBypassed is [WithoutProxy] for the times in which bypassed reports true.
+func WhileBypassed(r *reclaim.Reclaimer, demand reclaim.ImageDemand, removals func() uint64, bypassed func() bool) {
+	calls := r.Images.Lock
+	WithoutProxy(r, demand, removals)
+	r.Images.Lock = eitherLock{calls: calls, specs: r.Images.Lock, bypassed: bypassed}
+}
+
+// eitherLock goes by the kubelet's calls while it sees them, and otherwise by the pods' specs.
+type eitherLock struct {
+	calls, specs reclaim.ImageLock
+	bypassed     func() bool
+}
+
+func (l eitherLock) now() reclaim.ImageLock {
+	if l.bypassed() {
+		return l.specs
+	}
+	return l.calls
+}
+
+func (l eitherLock) Named(names []string) error                      { return l.now().Named(names) }
+func (l eitherLock) Delete(names []string) (release func(), _ error) { return l.now().Delete(names) }
+func (l eitherLock) Blind() error                                    { return l.now().Blind() }
+func (l eitherLock) Removing() bool                                  { return l.now().Removing() }
+
 // specLock keeps the images that the node's pods name. It can't delay the kubelet: a pod that arrives during a deletion
 // pulls its image again. Of the lock within only the first minutes count, in which the images' ages are unknown.
 type specLock struct {

@@ -3,7 +3,6 @@ package disks
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/install/disks/metadb"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
-	"github.com/cleave-cri/cleave/snapshot/ondisk"
 	"github.com/cleave-cri/cleave/snapshot/split"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
 )
@@ -121,21 +119,14 @@ func (n Node) stopSnapshotter(ctx context.Context, l Layout) error {
 func (n Node) mount(ctx context.Context, s *state) error {
 	l := *s.Current
 	if err := l.present(); err != nil {
+		return errors.Join(err, l.detachFromAbsentDisks())
+	}
+	own, err := l.belongsTo(s.ID)
+	if err == nil && own {
+		own, err = l.hasDatabases()
+	}
+	if err != nil {
 		return err
-	}
-	own := true
-	for _, d := range l.disks() {
-		m, err := d.marker()
-		if err != nil {
-			return err
-		}
-		own = own && m.ID == s.ID
-	}
-	if own {
-		var err error
-		if own, err = l.hasDatabases(); err != nil {
-			return err
-		}
 	}
 	if !own || len(slices.DeleteFunc(l.parts(), part.isMounted)) > 0 {
 		if err := n.verify(ctx, s, l, own); err != nil {
@@ -143,9 +134,12 @@ func (n Node) mount(ctx context.Context, s *state) error {
 		}
 	}
 	if !s.Settled {
-		if err := l.setAside(); err != nil {
+		if err := l.freeTargets(); err != nil {
 			return err
 		}
+	}
+	if err := l.pinRoot(); err != nil {
+		return err
 	}
 	for _, p := range slices.DeleteFunc(l.parts(), part.isMounted) {
 		if err := p.mount(); err != nil {
@@ -186,99 +180,32 @@ func (n Node) verify(ctx context.Context, s *state, l Layout, own bool) (err err
 	return n.renew(ctx, s, l)
 }
 
-func errRunning(l Layout) error {
-	return fmt.Errorf("%s or its database was replaced while containers run on it. Put the disk back, or run `systemctl reboot` to go on with this one", l.layersFolder())
+// Detach ends the mounts from each disk that is no longer mounted itself, so that nothing keeps that disk busy. It does nothing
+// while containerd runs, which would go on in empty folders, nor during [Node.Attach], which does the same.
+func (n Node) Detach() (err error) {
+	s, err := n.read()
+	if err != nil || s.Current == nil {
+		return err
+	}
+	lock, err := tryLock(filepath.Dir(n.statePath()))
+	if lock == nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	if running, err := inUse(s.Current.mainDatabase()); err != nil || running {
+		return err
+	}
+	return s.Current.detachFromAbsentDisks()
 }
 
-// renew starts anew with the images that the image disk has, and without containers: their records on one disk no longer fit
-// their files on the other.
-func (n Node) renew(ctx context.Context, s *state, l Layout) error {
-	if running, err := l.hasContainers(); err != nil || running {
-		return errors.Join(err, errRunning(l))
-	}
-	fmt.Fprintln(n.Out, "a disk is empty or was replaced: keeping the images that", l.Images.Folder, "has, and forgetting all containers")
-	// From here on no marker fits, until all is done.
-	s.ID = rand.Text()
-	if err := n.save(s); err != nil {
-		return err
-	}
-	for holds, d := range l.disks() {
-		if err := d.prepare(ctx, holds, l); err != nil {
-			return err
+func (l Layout) detachFromAbsentDisks() (err error) {
+	for holds, disk := range l.disks() {
+		if _, absent := disk.mounted(holds, l.Root); !errors.Is(absent, ErrNotMounted) {
+			continue
 		}
-	}
-	if err := l.renewRoots(ctx); err != nil {
-		return err
-	}
-	// No record is left of what overlayfs has from before the move, and containerd does not look at a snapshotter that it never uses.
-	if l.Split() && s.Settled && !exists(l.movedMainDatabase()) {
-		if err := discard(ctx, filepath.Join(l.Root, overlayFolder)); err != nil {
-			return err
-		}
-	}
-	if err := metadb.Update(l.movedMainDatabase(), func(db metadb.DB) error {
-		return errors.Join(db.ForgetContainers(l.Namespace, ""), l.forgetLostSnapshots(db))
-	}); err != nil {
-		return err
-	}
-	return l.markAll(s.ID, true)
-}
-
-// prepare gives a disk its folders. It deletes what can't be used: an unfinished copy, or one that lacks a part.
-func (d Disk) prepare(ctx context.Context, holds role, l Layout) error {
-	m, err := d.marker()
-	if err != nil {
-		return err
-	}
-	parts := slices.DeleteFunc(l.parts(), func(p part) bool { return filepath.Dir(p.source) != d.path() })
-	lost := func(p part) bool {
-		return !exists(p.source) || p.name == metadataFolder && !exists(l.movedMainDatabase())
-	}
-	if m.Complete && !slices.ContainsFunc(parts, lost) {
-		return nil
-	}
-	if err := errors.Join(d.mark(marker{Holds: holds}), d.empty(ctx)); err != nil {
-		return err
-	}
-	for _, p := range parts {
-		if err := makeLike(p.source, p.old()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// empty deletes containerd's files on a disk, and keeps the marker.
-func (d Disk) empty(ctx context.Context) error {
-	inside, err := entries(d.path())
-	for name := range inside {
-		if err == nil && name != markerName {
-			err = removeTree(ctx, d.path(name))
+		for _, p := range l.partsOn(func(d Disk) bool { return d == disk }) {
+			err = errors.Join(err, p.unmount())
 		}
 	}
 	return err
-}
-
-func (l Layout) renewRoots(ctx context.Context) error {
-	if !l.Split() {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(l.store().Database), 0o700); err != nil {
-		return err
-	}
-	return split.Renew(ctx, l.store())
-}
-
-// forgetLostSnapshots removes containerd's records of snapshots that their snapshotter does not have.
-func (l Layout) forgetLostSnapshots(db metadb.DB) error {
-	for snapshotter, database := range l.movedDatabases() {
-		all, err := ondisk.Snapshots(database)
-		if err != nil {
-			return err
-		}
-		if err := db.KeepSnapshots(snapshotter, func(name string) bool { return all[name].ID != "" }); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -94,6 +94,9 @@ func (l *Layout) present() error {
 	return nil
 }
 
+// Usable checks that all disks are mounted, and have nothing in the way.
+func (l Layout) Usable() error { return l.present() }
+
 // runsOn reports whether a container runs whose writable layer is below a folder, by the path with which it was mounted.
 func runsOn(folder string) (found bool, err error) {
 	err = fsstats.EachMount(func(m fsstats.Mount) { found = found || fsstats.Within(m.Upper(), folder) })

@@ -83,6 +83,57 @@ func (p part) unmount() error {
 	}
 }
 
+// rootMount returns the real path of containerd's root. isPoint says that something is mounted there, and ontoItself that this
+// is the folder itself.
+func (l Layout) rootMount() (root string, isPoint, ontoItself bool, _ error) {
+	mounts, err := fsstats.OwnMounts()
+	if err != nil {
+		return "", false, false, err
+	}
+	root = mounts.Resolve("", l.Root)
+	on, beneath := mounts.Of(root), mounts.Locate(filepath.Dir(root))
+	beneath.Path = filepath.Join(beneath.Path, filepath.Base(root))
+	isPoint = on.Mountpoint == root
+	return root, isPoint, isPoint && on.Spot() == beneath, nil
+}
+
+// pinRoot mounts containerd's root onto itself, so that it can't be renamed. The mounts in it would move along, and deleting
+// the supposed backup would delete the files on the disks. The parts have to be mounted afterwards.
+func (l Layout) pinRoot() error {
+	root, isPoint, _, err := l.rootMount()
+	if err != nil || isPoint {
+		return err
+	}
+	for _, p := range l.parts() {
+		if fsstats.Within(p.target, l.Root) {
+			err = errors.Join(err, p.unmount())
+		}
+	}
+	if err := errors.Join(err, os.MkdirAll(root, 0o711)); err != nil {
+		return err
+	}
+	if err := unix.Mount(root, root, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
+		return fmt.Errorf("mount %s onto itself: %w", root, err)
+	}
+	return nil
+}
+
+// unpinRoot undoes [Layout.pinRoot].
+func (l Layout) unpinRoot() error {
+	root, _, ontoItself, err := l.rootMount()
+	if err != nil || !ontoItself {
+		return err
+	}
+	// Otherwise the end of others' mounts in it would propagate to their originals (mount_namespaces(7)).
+	if err := unix.Mount("", root, "", unix.MS_PRIVATE|unix.MS_REC, ""); err != nil {
+		return fmt.Errorf("make the mount at %s private: %w", root, err)
+	}
+	if err := unix.Unmount(root, unix.MNT_DETACH); err != nil {
+		return fmt.Errorf("unmount %s: %w", root, err)
+	}
+	return nil
+}
+
 // reserveBytes is allocated behind the end of containerd's database. bbolt copies each page that it changes, so on a full
 // disk containerd could otherwise neither remove a container nor delete an image.
 const reserveBytes = 64 << 20

@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/internal/install/disks/metadb"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
@@ -140,6 +141,33 @@ func (l Layout) moved(dir string, name ...string) string {
 		}
 	}
 	return filepath.Join(append([]string{dir}, name...)...)
+}
+
+// Moved lists the folders that are mounted from the disks.
+func (l Layout) Moved() (folders []string) {
+	for _, p := range l.parts() {
+		folders = append(folders, p.target)
+	}
+	return folders
+}
+
+// Mountpoints are where the disks were mounted when they were first used.
+func (l Layout) Mountpoints() (points []string) {
+	for _, d := range l.eachDisk() {
+		if d.Mountpoint != "" {
+			points = append(points, d.Mountpoint)
+		}
+	}
+	return points
+}
+
+// IDs lists containerd's containers and sandboxes, while it is stopped.
+func (l Layout) IDs() (ids []string, _ error) {
+	err := metadb.View(l.mainDatabase(), func(db metadb.DB) error {
+		ids = db.IDs()
+		return nil
+	})
+	return ids, err
 }
 
 // mainDatabase is containerd's database as containerd finds it.

@@ -102,7 +102,7 @@ func (n Node) Abandon(ctx context.Context, planned Layout) error {
 		case s.Current == nil && o == nil:
 			return nil
 		case s.Current == nil:
-			if !slices.ContainsFunc(s.Leftovers, func(left leftover) bool { return left.sameFolders(o.Layout) }) {
+			if !slices.ContainsFunc(s.Leftovers, func(left leftover) bool { return left.SameFolders(o.Layout) }) {
 				s.remember(o.Layout)
 			}
 			s.Wanted = nil
@@ -124,7 +124,7 @@ func (n Node) Abandon(ctx context.Context, planned Layout) error {
 		if err := n.save(s); err != nil {
 			return err
 		}
-		if err := l.forgetLostDisks(ctx); err != nil {
+		if err := n.forgetLostDisks(ctx, l); err != nil {
 			return fmt.Errorf("make %s do without the lost disk: %w", l.Root, err)
 		}
 		s.Wanted = nil
@@ -140,9 +140,15 @@ func (n Node) Abandon(ctx context.Context, planned Layout) error {
 }
 
 // forgetLostDisks makes the files that containerd's root is to have fit each other. The split snapshotter goes with all its layers.
-func (l Layout) forgetLostDisks(ctx context.Context) error {
+func (n Node) forgetLostDisks(ctx context.Context, l Layout) error {
 	for _, p := range l.partsOn(func(d Disk) bool { return d.Lost }) {
-		if err := errors.Join(p.unmount(), discard(ctx, p.old())); err != nil {
+		err := p.unmount()
+		if p.name == overlayFolder {
+			err = errors.Join(err, n.discardLayers(ctx, l, p.old()))
+		} else {
+			err = errors.Join(err, discard(ctx, p.old()))
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -153,7 +159,7 @@ func (l Layout) forgetLostDisks(ctx context.Context) error {
 		}
 	}
 	if !exists(database) { // no record is left of what overlayfs has from before the move
-		return discard(ctx, layers)
+		return n.discardLayers(ctx, l, layers)
 	}
 	all, err := ondisk.Snapshots(filepath.Join(layers, "metadata.db"))
 	if err != nil {

@@ -174,8 +174,8 @@ func (l Layout) takeOver(ctx context.Context) error {
 	})
 }
 
-// setAside frees the targets for the mounts. What running containers have mounted of them is not affected.
-func (l Layout) setAside() error {
+// freeTargets frees them for the mounts. What running containers have mounted of them is not affected.
+func (l Layout) freeTargets() error {
 	for _, p := range l.parts() {
 		if exists(p.old()) || p.isMounted() {
 			continue
@@ -236,6 +236,9 @@ func (n Node) leave(s *state) error {
 		if err := errors.Join(os.Rename(p.old(), p.target), statefile.SyncDir(filepath.Dir(p.target))); err != nil {
 			return err
 		}
+	}
+	if err := s.Leaving.unpinRoot(); err != nil {
+		return err
 	}
 	switch left := s.remember(*s.Leaving); {
 	case !left.Split():

@@ -34,7 +34,7 @@ const (
 // remember notes a layout for [Node.Purge], in place of an earlier one with the same folders, and returns that note.
 func (s *state) remember(l Layout) *leftover {
 	left := leftover{Layout: l, ID: s.ID}
-	if at := slices.IndexFunc(s.Leftovers, func(o leftover) bool { return o.sameFolders(l) }); at >= 0 {
+	if at := slices.IndexFunc(s.Leftovers, func(o leftover) bool { return o.SameFolders(l) }); at >= 0 {
 		left.Store = s.Leftovers[at].Store
 		s.Leftovers = slices.Delete(s.Leftovers, at, at+1)
 	}
@@ -42,7 +42,8 @@ func (s *state) remember(l Layout) *leftover {
 	return &s.Leftovers[len(s.Leftovers)-1]
 }
 
-func (l Layout) sameFolders(other Layout) bool {
+// SameFolders reports whether two layouts put each kind of file into the same folder.
+func (l Layout) SameFolders(other Layout) bool {
 	return l.Images.Folder == other.Images.Folder && l.Containers.Folder == other.Containers.Folder
 }
 

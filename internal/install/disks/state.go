@@ -120,6 +120,12 @@ func (n Node) Layouts() (current, wanted *Layout, _ error) {
 	return s.Current, s.Wanted, err
 }
 
+// Settled reports whether containerd's files have moved, and no rollback or uninstall needs the old ones.
+func (n Node) Settled() bool {
+	s, err := n.read()
+	return err == nil && s.Current != nil && s.Settled
+}
+
 // HasLeft reports whether containerd's files count as being in its own root, or can only go there. If that is unknown, they may.
 func (n Node) HasLeft() bool {
 	s, err := n.read()
@@ -174,4 +180,20 @@ func (l Layout) markAll(id string, complete bool) error {
 		}
 	}
 	return nil
+}
+
+// belongsTo reports whether a disk's marker has a node's ID.
+func (d Disk) belongsTo(id string) (bool, error) {
+	m, err := d.marker()
+	return m.ID == id, err
+}
+
+// belongsTo reports whether the markers of all disks have a node's ID.
+func (l Layout) belongsTo(id string) (bool, error) {
+	for _, d := range l.disks() {
+		if own, err := d.belongsTo(id); err != nil || !own {
+			return false, err
+		}
+	}
+	return true, nil
 }

@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -67,7 +66,7 @@ func finder(conn *grpc.ClientConn, cfg config.Config) func(context.Context) (map
 		if err != nil {
 			return nil, fmt.Errorf("ask for the snapshotter that pods get: %w", err)
 		}
-		if len(images) == 0 || filepath.Clean(images[0]) != filepath.Clean(cfg.Snapshotter.ImageRoot) {
+		if len(images) == 0 || !cfg.Snapshotter.HasRoot(images[0]) {
 			return nil, nil
 		}
 		contents, err := snapshot.ReadContents(ctx, conn)

@@ -70,6 +70,7 @@ func (t Target) tryOut(ctx context.Context, f *Facts, plan func() (Plan, error),
 		f.Version = version
 		p, err := plan()
 		if err != nil || p.Err() != nil {
+			p.Conflicts = located(f.files, p.Conflicts)
 			return p, err
 		}
 		var differences []string
@@ -90,7 +91,7 @@ func (t Target) tryOut(ctx context.Context, f *Facts, plan func() (Plan, error),
 		if n == 0 {
 			first = p
 			for _, d := range differences {
-				first.Conflicts = append(first.Conflicts, p.withoutEffect(d))
+				first.Conflicts = append(first.Conflicts, p.withoutEffect(d, f.files))
 			}
 		}
 	}
@@ -98,12 +99,13 @@ func (t Target) tryOut(ctx context.Context, f *Facts, plan func() (Plan, error),
 }
 
 // withoutEffect reports a difference as a conflict.
-func (p Plan) withoutEffect(difference string) Conflict {
+func (p Plan) withoutEffect(difference string, others []file) Conflict {
 	reason := "with this drop-in containerd's configuration would not be what is planned: "
 	if p.Unchanged {
 		reason = "the file is there and has no effect: "
 	}
-	return Conflict{p.Path, reason + difference, "remove that setting from containerd's other files"}
+	key, _, _ := strings.Cut(difference, " ")
+	return Conflict{p.Path, reason + difference, "remove that setting from " + cmp.Or(lineOf(others, key), "containerd's other files")}
 }
 
 // facts collects the facts for a plan. A drop-in of ours at the path is left out of
@@ -146,7 +148,7 @@ func (t Target) facts(ctx context.Context, dropIn string) (Facts, error) {
 	}
 	missing = slices.DeleteFunc(missing, func(path string) bool { return path == dropIn }) // it is about to be written
 	f.Faults = append(notThere(missing), findFaults(effective, cgroupV1())...)
-	f.Notes, f.Nodeadm = unconverted(all, effective), hasNodeadm()
+	f.Notes, f.Nodeadm, f.files = unconverted(all, effective), hasNodeadm(), all
 	cache, _ := readFile(nodeadmCache) //nolint:errcheck // other nodes have none
 	f.Faults = append(f.Faults, migrates(cache, f.MainPath, dropIn)...)
 	return f, nil
@@ -175,7 +177,7 @@ func Servable(ctx context.Context, t Target) (notes []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	return unconverted(all, effective), Plan{Conflicts: append(notThere(missing), findFaults(effective, cgroupV1())...)}.Err()
+	return unconverted(all, effective), Plan{Conflicts: located(all, append(notThere(missing), findFaults(effective, cgroupV1())...))}.Err()
 }
 
 // Without returns the snapshotter and the sandbox image that containerd uses without a drop-in.

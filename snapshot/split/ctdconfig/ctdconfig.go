@@ -52,9 +52,12 @@ const (
 type Options struct {
 	// Address is the absolute path of the snapshotter's socket.
 	Address string
-	// ImageRoot is the absolute path of the folder for image layers. containerd
+	// ImageRoot is the absolute path of the folder for image layers. Without ContainerRoot, containerd
 	// reports it to the kubelet as the image filesystem (CTD-4).
 	ImageRoot string
+	// ContainerRoot, unless empty, is that of the folder for writable layers, which containerd then reports instead. A kubelet
+	// watches only the reported filesystem besides its own, and ranks pods as if their writable layers were there.
+	ContainerRoot string
 	// Platform is the platform for which images are unpacked, such as "linux/amd64".
 	Platform string
 	// RemapIDs declares that the snapshotter maps user and group IDs at the mount,
@@ -87,6 +90,9 @@ type Facts struct {
 	Notes  []string
 	// Nodeadm says that the main file is regenerated at each boot from a NodeConfig.
 	Nodeadm bool
+
+	// files are containerd's, without the drop-in.
+	files []file
 }
 
 // Plan says what has to be done. It is a value: making one changes nothing.
@@ -226,7 +232,7 @@ func (f Facts) trees() (main, effective tree, version int, err error) {
 }
 
 func (o Options) check() error {
-	for _, p := range []struct{ name, value string }{{"socket", o.Address}, {"image root", o.ImageRoot}, {"drop-in", o.DropIn}} {
+	for _, p := range []struct{ name, value string }{{"socket", o.Address}, {"image root", o.ImageRoot}, {"container root", cmp.Or(o.ContainerRoot, "/")}, {"drop-in", o.DropIn}} {
 		if !filepath.IsAbs(p.value) || strings.ContainsFunc(p.value, isControl) {
 			return fmt.Errorf("plan containerd's configuration: the %s %q must be an absolute path without control characters", p.name, p.value)
 		}
@@ -304,7 +310,7 @@ func conflicts(effective tree, dropIn []byte, o Options) []Conflict {
 			out = append(out, switchedOff(id))
 		}
 	}
-	if there := effective.table("proxy_plugins", Snapshotter); there != nil && !ours(there, dropIn) && !same(there, o) {
+	if there := effective.table("proxy_plugins", Snapshotter); there != nil && !ours(there, dropIn) && !same(there, o) && !copied(there, dropIn, o) {
 		out = append(out, Conflict{
 			"proxy_plugins." + Snapshotter,
 			fmt.Sprintf("there is a proxy plugin of this name with other values (%s)", describe(there)),
@@ -352,10 +358,17 @@ func ours(there tree, dropIn []byte) bool {
 	return describe(there) == describe(own.table("proxy_plugins", Snapshotter))
 }
 
+// copied reports whether a proxy plugin has come from an earlier drop-in of ours, as by `containerd config migrate`. [Verify] shows
+// whether the new drop-in overrides it.
+func copied(there tree, dropIn []byte, o Options) bool {
+	address, _ := there.text("address")
+	return inspect(dropIn) == written && address == o.Address
+}
+
 // same reports whether a proxy plugin is the one that we would write.
 func same(there tree, o Options) bool {
 	return describe(there) == describe(tree{
-		"type": "snapshot", "address": o.Address, "exports": map[string]any{"root": o.ImageRoot}, "capabilities": anys(o.capabilities()),
+		"type": "snapshot", "address": o.Address, "exports": o.exports(), "capabilities": anys(o.capabilities()),
 	})
 }
 
@@ -378,6 +391,14 @@ func describe(plugin tree) string {
 		}
 	}
 	return strings.Join(parts, ", ")
+}
+
+// exports are what containerd tells its clients of the snapshotter.
+func (o Options) exports() map[string]any {
+	if o.ContainerRoot == "" {
+		return map[string]any{"root": o.ImageRoot}
+	}
+	return map[string]any{"root": o.ContainerRoot, "images": o.ImageRoot}
 }
 
 func (o Options) capabilities() []string {

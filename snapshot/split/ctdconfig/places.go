@@ -14,6 +14,10 @@ type Places struct {
 	Root, Snapshotter string
 	// OverlayRoot is the folder of overlayfs, if that is set.
 	OverlayRoot string
+	// SplitRoot is the folder that it names for the split snapshotter; empty without that.
+	SplitRoot string
+	// PluginDirs are the folders of its network plugins.
+	PluginDirs []string
 }
 
 // PlacesOf reads them from containerd's configuration. args are its command line, which overrides that.
@@ -32,5 +36,28 @@ func PlacesOf(ctx context.Context, t Target, args []string) (Places, error) {
 	snapshotter, _ := effective.text("plugins", pluginImages, "snapshotter")
 	before2, _ := effective.text("plugins", pluginCRI, "containerd", "snapshotter")
 	overlayRoot, _ := effective.text("plugins", pluginOverlay, "root_path")
-	return Places{cmp.Or(flagOf(args, "root"), root, "/var/lib/containerd"), cmp.Or(snapshotter, before2, overlayfs), overlayRoot}, nil
+	splitRoot, _ := effective.text("proxy_plugins", Snapshotter, "exports", "root")
+	return Places{
+		Root: cmp.Or(flagOf(args, "root"), root, "/var/lib/containerd"), Snapshotter: cmp.Or(snapshotter, before2, overlayfs),
+		OverlayRoot: overlayRoot, SplitRoot: splitRoot, PluginDirs: pluginDirs(effective),
+	}, nil
+}
+
+// pluginDirs reads the key of containerd 2.1 and later, and the one before it, which takes precedence where it is set.
+func pluginDirs(effective tree) []string {
+	for _, plugin := range []string{pluginRuntime, pluginCRI} {
+		if dir, _ := effective.text("plugins", plugin, "cni", "bin_dir"); dir != "" {
+			return []string{dir}
+		}
+		if dirs := effective.texts("plugins", plugin, "cni", "bin_dirs"); len(dirs) > 0 {
+			return dirs
+		}
+	}
+	return []string{"/opt/cni/bin"}
+}
+
+// NamesContainerRoot reports whether a drop-in was made with [Options.ContainerRoot].
+func NamesContainerRoot(dropIn []byte) bool {
+	content, _ := parse("", dropIn) //nolint:errcheck // then it has no values
+	return content.value("proxy_plugins", Snapshotter, "exports", "images") != nil
 }

@@ -195,7 +195,13 @@ func content(version int, o Options, unpack [][]string) []byte {
 	line("")
 	line("# What containerd names as the image filesystem.")
 	line("[proxy_plugins.%s.exports]", Snapshotter)
-	line("root = %s", quote(o.ImageRoot))
+	if o.ContainerRoot == "" {
+		line("root = %s", quote(o.ImageRoot))
+	} else {
+		line("# It is the one that pods write to, so that a kubelet evicts the right pod without cleave.")
+		line("root = %s", quote(o.ContainerRoot))
+		line("images = %s", quote(o.ImageRoot))
+	}
 	line("")
 	line("# One snapshotter for all pods: of others' containers containerd reports 0 bytes.")
 	line("[plugins.%s]", quote(pluginImages))

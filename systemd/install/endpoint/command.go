@@ -3,6 +3,8 @@ package endpoint
 import (
 	"fmt"
 	"slices"
+
+	"github.com/cleave-cri/cleave/systemd"
 )
 
 // Command is how systemd starts the process of a service.
@@ -32,4 +34,15 @@ func CommandOf(root, name string) (Command, error) {
 		c.Environment[name] = v.text
 	}
 	return c, nil
+}
+
+// Diverted returns the content of [systemd.DivertDropIn]: the kubelet's command with another endpoint. Of several flags the
+// last one counts, and it overrides all files.
+func Diverted(root, endpoint string) ([]byte, error) {
+	s, err := tree{root: root}.service(systemd.Kubelet)
+	if err != nil {
+		return nil, fmt.Errorf("read the unit %s: %w", systemd.Kubelet, err)
+	}
+	const text = "# Written by %s, until the bypass ends.\n[Service]\nExecStart=\nExecStart=%s --%s=%s\n"
+	return fmt.Appendf(nil, text, systemd.Divert, s.exec, flagName, endpoint), nil
 }

@@ -120,8 +120,9 @@ func (t tree) service(name string) (service, error) {
 	dropIns := map[string]string{} // name to path: the first folder with a name counts
 	for _, dir := range unitDirs() {
 		for _, base := range t.list(filepath.Join(dir, name+".d"), ".conf") {
-			if _, ok := dropIns[base]; !ok {
-				dropIns[base] = filepath.Join(dir, name+".d", base)
+			path := filepath.Join(dir, name+".d", base)
+			if _, ok := dropIns[base]; !ok && path != systemd.DivertDropIn { // that one lasts only for a bypass
+				dropIns[base] = path
 			}
 		}
 	}

@@ -424,7 +424,15 @@ func (s *store) readJournal() (*Record, []state, error) {
 
 // ReadRecord reads the record of a finished transaction; nil if there is none.
 func ReadRecord(p Place, name string) (*Record, error) {
-	return readRecord(filepath.Join(p.Dir, name))
+	r, err := readRecord(filepath.Join(p.Dir, name))
+	if err != nil || r == nil {
+		return nil, err
+	}
+	completed, err := r.completed()
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", filepath.Join(p.Dir, name), err)
+	}
+	return &completed, nil
 }
 
 func readRecord(path string) (*Record, error) {

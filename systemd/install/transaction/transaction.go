@@ -17,6 +17,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -144,6 +145,31 @@ func (r Record) Kept() int {
 		return 0
 	}
 	return min(max(n, 0), len(r.Steps))
+}
+
+// becomingNote is the key in a record's note for the steps of [Record.Becoming].
+const becomingNote = "becoming"
+
+// Becoming gives a record other steps from the moment at which its transaction is complete.
+func (r Record) Becoming(steps []Step) (Record, error) {
+	text, err := json.Marshal(steps)
+	note := map[string]string{}
+	maps.Copy(note, r.Note)
+	note[becomingNote] = string(text)
+	r.Note = note
+	return r, err
+}
+
+// completed is the record after its transaction.
+func (r Record) completed() (Record, error) {
+	text, found := r.Note[becomingNote]
+	if !found {
+		return r, nil
+	}
+	r.Steps, r.Note = nil, maps.Clone(r.Note)
+	delete(r.Note, becomingNote)
+	delete(r.Note, keptNote)
+	return r, json.Unmarshal([]byte(text), &r.Steps)
 }
 
 // Failure describes how a transaction failed.
@@ -365,10 +391,13 @@ func (t *Transaction) Run(ctx context.Context, p Performer, keepAs, forget strin
 	return t.finish(keepAs, forget)
 }
 
-// Amend replaces the steps in the record that [Transaction.Run] has kept under a name.
-func (t *Transaction) Amend(name string, steps []Step) error {
-	r := t.record
-	r.Steps = steps
+// Amend writes the record again that [Transaction.Run] has kept under a name: as [ReadRecord] returns it, and with changed steps.
+func (t *Transaction) Amend(name string, change func([]Step) []Step) error {
+	r, err := t.record.completed()
+	if err != nil {
+		return err
+	}
+	r.Steps = change(r.Steps)
 	text, err := json.Marshal(r)
 	if err == nil {
 		err = t.store.write(name, text)
@@ -499,7 +528,7 @@ func (t *Transaction) mark(i int, s state) error {
 // finish removes the files beside the changed ones, and the journal.
 func (t *Transaction) finish(keepAs, forget string) error {
 	var errs []error
-	for _, s := range t.record.Steps {
+	for _, s := range t.record.Steps[t.record.Kept():] {
 		if s.Edit != nil {
 			errs = append(errs, t.store.unstage(*s.Edit))
 		}
@@ -522,7 +551,7 @@ func (t *Transaction) finish(keepAs, forget string) error {
 // clear removes the prepared files, because everything is restored.
 func (t *Transaction) clear() error {
 	var errs []error
-	for _, s := range t.record.Steps {
+	for _, s := range t.record.Steps[t.record.Kept():] {
 		if s.Edit != nil {
 			errs = append(errs, t.store.unstage(*s.Edit))
 		}

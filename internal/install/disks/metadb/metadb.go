@@ -29,6 +29,9 @@ type DB struct{ top *bolt.Bucket }
 // Update changes a database in one transaction. It does nothing if containerd has not written one yet.
 func Update(path string, change func(DB) error) error { return open(path, false, change) }
 
+// View is [Update] for reading.
+func View(path string, read func(DB) error) error { return open(path, true, read) }
+
 // Check returns [boltfile.ErrDamaged] if containerd could not use a database. It accepts any version.
 func Check(path string) error {
 	if unwritten(path) {
@@ -108,6 +111,25 @@ func drop(b *bolt.Bucket, name string) error {
 }
 
 func text(b *bolt.Bucket, key string) string { return string(b.Get([]byte(key))) }
+
+// SnapshotKeys lists a snapshotter's own keys of the snapshots that containerd has records of.
+func (d DB) SnapshotKeys(snapshotter string) (keys []string) {
+	for _, namespace := range names(d.top) {
+		all := at(d.top, namespace, "snapshots", snapshotter)
+		for _, key := range names(all) {
+			keys = append(keys, text(at(all, key), "name"))
+		}
+	}
+	return keys
+}
+
+// IDs lists the containers and sandboxes of all namespaces.
+func (d DB) IDs() (ids []string) {
+	for _, namespace := range names(d.top) {
+		ids = slices.Concat(ids, names(at(d.top, namespace, "containers")), names(at(d.top, namespace, "sandboxes")))
+	}
+	return ids
+}
 
 // ForgetContainers removes a namespace's containers on a snapshotter, with their sandboxes; an empty name stands for any
 // snapshotter. containerd deletes their snapshots and folders when it starts.

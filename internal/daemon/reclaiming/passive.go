@@ -21,11 +21,11 @@ import (
 // unwatchedEvery is how often it is checked whether the kubelet watches the disk of images.
 const unwatchedEvery = 5 * time.Second
 
-// ForCRIO returns the service of a process in mode crio in which reclaim is off. It makes up for what that mode costs
-// the kubelet: it collects unused images while [Options.ImagesUnwatched] says so, and corrects evictions if that is
+// Passive returns the service of a process in which reclaim is off. It makes up for what mode crio or a second disk
+// costs the kubelet: it collects unused images while [Options.ImagesUnwatched] says so, and corrects evictions if that is
 // configured. Until one of these is needed it opens no file and takes no lock, and only notes which images the calls of
 // the proxy name.
-func ForCRIO(o Options, c *proxy.Config) *Service {
+func Passive(o Options, c *proxy.Config) *Service {
 	r := newService(o)
 	maps.Copy(c.Holds, r.locks.Holds())
 	if o.Config.CorrectsEvictions() {
@@ -93,7 +93,7 @@ func (r *Service) runImagesOnly(ctx context.Context) error {
 	return files.Close(ctx)
 }
 
-// Shortfalls say what a service of [ForCRIO] should do in the kubelet's place and can't, and why. r may be nil.
+// Shortfalls say what a service of [Passive] should do in the kubelet's place and can't, and why. r may be nil.
 func (r *Service) Shortfalls() (out []string) {
 	if r == nil || !r.passive() {
 		return nil
@@ -148,7 +148,7 @@ func (r *Service) obstacle() string {
 	return ""
 }
 
-// Corrections is the status of the evictions that a service of [ForCRIO] corrects; nil if it corrects none. r may be nil.
+// Corrections is the status of the evictions that a service of [Passive] corrects; nil if it corrects none. r may be nil.
 func (r *Service) Corrections() *Status {
 	if r == nil || !r.opt.Config.CorrectsEvictions() {
 		return nil

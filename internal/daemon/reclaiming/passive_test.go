@@ -14,12 +14,12 @@ import (
 )
 
 // A node whose kubelet watches the disk of images gets nothing of reclaim, also not in a handover.
-func TestForCRIORestsWhileTheKubeletWatches(t *testing.T) {
+func TestPassiveRestsWhileTheKubeletWatches(t *testing.T) {
 	t.Parallel()
 	dir, c := t.TempDir(), proxy.Config{Holds: map[string]proxy.HoldFunc{}}
 	o := reclaimingIn(t, dir).opt
 	o.Config.Mode, o.Config.Reclaim.Enabled = config.ModeCRIO, false
-	r := ForCRIO(o, &c)
+	r := Passive(o, &c)
 	if c.Holds[runtimeapi.ImageService_ImageStatus_FullMethodName] == nil || len(c.Gates) > 0 {
 		t.Errorf("holds %v, gates %v", c.Holds, c.Gates)
 	}
@@ -44,7 +44,7 @@ func TestCorrectingEvictionsSwitchesNothingElseOn(t *testing.T) {
 	t.Parallel()
 	o, c := reclaimingIn(t, t.TempDir()).opt, proxy.Config{Holds: map[string]proxy.HoldFunc{}}
 	o.Config.Mode, o.Config.Reclaim, o.Config.CRIO.CorrectEvictions = config.ModeCRIO, config.Default().Reclaim, true
-	r := ForCRIO(o, &c)
+	r := Passive(o, &c)
 	if len(c.Gates) != 1 || c.Gates[runtimeapi.ImageService_ImageFsInfo_FullMethodName] == nil {
 		t.Errorf("the gates are %v", c.Gates)
 	}

@@ -1,0 +1,136 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/install/addresses"
+	"github.com/cleave-cri/cleave/internal/install/disks"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd"
+	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
+)
+
+const (
+	// followerPrefix begins the name of the transient unit that ends with a disk's mount.
+	followerPrefix = "cleave-on-"
+	// addressesTimeout bounds by how much releasing addresses delays containerd's start.
+	addressesTimeout = 30 * time.Second
+)
+
+// MountDisks is [disks.Node.Attach] under systemd.
+func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
+	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: stopSnapshotter}
+	recovered, err := d.Attach(ctx)
+	forContainerd := serviceOf(os.Getpid()) == containerdUnit
+	if errors.Is(err, disks.ErrNotMounted) && forContainerd {
+		startMounts(ctx, d)
+	}
+	if err != nil {
+		return err
+	}
+	// None of the rest is a reason to keep containerd from starting.
+	failed := freeLater(ctx, d)
+	if forContainerd {
+		failed = errors.Join(failed, followMounts(ctx, d), releaseAddresses(ctx, d))
+	}
+	if recovered {
+		failed = errors.Join(failed, startDependents(ctx))
+	}
+	if failed != nil {
+		fmt.Fprintln(out, failed)
+	}
+	return nil
+}
+
+// DetachDisks is [disks.Node.Detach].
+func DetachDisks(stateDir string) error { return disks.Node{StateDir: stateDir}.Detach() }
+
+// startMounts has systemd mount the disks that it knows of. containerd's next try finds them.
+func startMounts(ctx context.Context, d disks.Node) {
+	if current, _, err := d.Layouts(); err == nil && current != nil {
+		for _, mountpoint := range current.Mountpoints() {
+			_, _ = systemctl(ctx, install.VerbStart, "--no-block", mountpoint) //nolint:errcheck // the error of the try says what to mount
+		}
+	}
+}
+
+// followMounts starts a unit for each disk that runs [DetachDisks] when the disk is unmounted. Otherwise the mounts in
+// containerd's root would keep it in use. Without a layout it stops those units.
+func followMounts(ctx context.Context, d disks.Node) error {
+	current, _, err := d.Layouts()
+	if err != nil {
+		return err
+	}
+	if current == nil {
+		_, err := systemctl(ctx, install.VerbStop, "--no-block", followerPrefix+"*")
+		return err
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	for _, mountpoint := range current.Mountpoints() {
+		p, err := properties(ctx, mountpoint, "Id", "ActiveState")
+		if err != nil {
+			return err
+		}
+		unit := followerPrefix + strings.TrimSuffix(p["Id"], ".mount") + ".service"
+		if p["ActiveState"] != "active" || started(ctx, unit) {
+			continue
+		}
+		detach := fmt.Sprintf("ExecStop=-%s %s --detach --state-dir=%s", program, systemd.DisksCommand, d.StateDir)
+		out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--no-block", "--collect", "--remain-after-exit", "--unit="+unit,
+			"--description=End cleave's mounts with "+mountpoint, "--property=BindsTo="+p["Id"], "--property=After="+p["Id"], "--property="+detach, "/bin/true").CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("start %s: %w: %s", unit, err, trimmed(out))
+		}
+	}
+	return nil
+}
+
+// releaseAddresses releases those of the sandboxes that containerd has no record of, as after a disk has come back empty.
+func releaseAddresses(ctx context.Context, d disks.Node) error {
+	current, _, err := d.Layouts()
+	if err != nil || current == nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, addressesTimeout)
+	defer cancel()
+	pods, err := addresses.Node{Known: current.IDs, PluginDirs: func() ([]string, error) {
+		target, err := node{}.containerd(ctx, ctdconfig.Target{})
+		if err != nil {
+			return nil, err
+		}
+		places, err := ctdconfig.PlacesOf(ctx, target, nil)
+		return places.PluginDirs, err
+	}}.Release(ctx)
+	if len(pods) > 0 {
+		fmt.Fprintln(d.Out, "released the addresses of forgotten sandboxes:", named(pods))
+	}
+	return err
+}
+
+// startDependents starts the enabled units that systemd has given up on at this boot: a kubelet that requires containerd, and a
+// cleave that requires the mount. The pass-through has taken its place, which shows the kubelet no disks.
+func startDependents(ctx context.Context) error {
+	found, _ := endpoint.Find("/") //nolint:errcheck // then it has the usual name
+	for _, unit := range []string{systemd.Service, cmp.Or(found.Service, "kubelet.service")} {
+		p, err := properties(ctx, unit, "UnitFileState", "ActiveEnterTimestampMonotonic")
+		if err == nil && p["UnitFileState"] == "enabled" && p["ActiveEnterTimestampMonotonic"] == "0" {
+			_, err = systemctl(ctx, install.VerbStart, "--no-block", unit)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

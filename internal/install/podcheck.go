@@ -1,0 +1,97 @@
+package install
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/internal/node/upstream"
+	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
+)
+
+// firstPodTimeout bounds the try whether a pod starts before an uninstall.
+const firstPodTimeout = 30 * time.Second
+
+// withPodCheck adds the step that starts a pod through a socket. It comes last, but before the old copies of a move are deleted:
+// its failure rolls all others back.
+func withPodCheck(steps []transaction.Step, socket string) []transaction.Step {
+	at := slices.IndexFunc(steps, func(s transaction.Step) bool {
+		return len(s.Do) > 0 && s.Do[0].Verb == install.VerbDisks && s.Do[0].Args[0] == install.DisksFree
+	})
+	if at < 0 {
+		at = len(steps)
+	}
+	check := transaction.Action{Verb: install.VerbCheck, Args: []string{install.CheckPod, socket}}
+	return slices.Insert(steps, at, transaction.Step{Title: "check that a pod starts", Do: []transaction.Action{check}})
+}
+
+func (n node) checkPod(ctx context.Context, socket string) error {
+	err := until(ctx, checkTimeout, func(ctx context.Context) error { return startPod(ctx, socket) })
+	if n.noPod != nil && ctx.Err() == nil {
+		*n.noPod = err
+		return nil
+	}
+	return err
+}
+
+// withoutInsistingOnAPod runs an uninstall that is not rolled back if no pod starts at its end. That is still an error.
+func (i *Installer) withoutInsistingOnAPod(ctx context.Context, uninstall func() error) error {
+	var noPod error
+	i.node.noPod = &noPod
+	defer func() { i.node.noPod = nil }()
+	if err := uninstall(); err != nil {
+		return err
+	}
+	if noPod != nil {
+		noPod = fmt.Errorf("cleave is uninstalled, but no pod starts: %w\nSee `journalctl -u containerd`", noPod)
+	}
+	return errors.Join(noPod, endDiversion(ctx))
+}
+
+// Uninstall executes a plan of [Installer.UninstallPlan]. If pods start before it and not afterwards, it is rolled back. A node
+// that starts none in any case can still get rid of cleave.
+func (i *Installer) Uninstall(ctx context.Context, p install.Plan) error {
+	first, cancel := context.WithTimeout(ctx, firstPodTimeout)
+	defer cancel()
+	if startPod(first, i.cfg.Runtime.Endpoint.Path()) != nil {
+		return i.withoutInsistingOnAPod(ctx, func() error { return i.Run(ctx, p) })
+	}
+	if err := i.Run(ctx, p); err != nil {
+		return err
+	}
+	return endDiversion(ctx)
+}
+
+// startPod starts an empty pod on the node's network through a socket, and removes it.
+func startPod(ctx context.Context, socket string) (err error) {
+	conn, err := upstream.Connect(socket, upstream.Plain(socket))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, conn.Close()) }()
+	runtime := runtimeapi.NewRuntimeServiceClient(conn)
+	linux := &runtimeapi.LinuxPodSandboxConfig{SecurityContext: &runtimeapi.LinuxSandboxSecurityContext{
+		NamespaceOptions: &runtimeapi.NamespaceOption{Network: runtimeapi.NamespaceMode_NODE},
+	}}
+	if c, err := runtime.RuntimeConfig(ctx, &runtimeapi.RuntimeConfigRequest{}); err == nil && c.GetLinux() != nil && c.GetLinux().GetCgroupDriver() == runtimeapi.CgroupDriver_SYSTEMD {
+		linux.CgroupParent = "/system.slice"
+	}
+	pod, err := runtime.RunPodSandbox(ctx, &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{
+		Metadata: &runtimeapi.PodSandboxMetadata{Name: "cleave-check", Namespace: "kube-system", Uid: strings.ToLower(rand.Text())}, Linux: linux,
+	}})
+	if err != nil {
+		return err
+	}
+	// Errors don't count: the kubelet removes pods that it does not know, and may be quicker.
+	removing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	_, _ = runtime.RemovePodSandbox(removing, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: pod.GetPodSandboxId()}) //nolint:errcheck // see above
+	return nil
+}
