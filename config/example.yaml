@@ -180,7 +180,7 @@ limits:
 snapshotter:
   # The folder for image layers: absolute, not the root directory, without comma,
   # colon and backslash. Neither root may be inside the other.
-  # `cleave install --images` or `--containers` sets and prepares both.
+  # After `cleave install --images` or `--containers` both are those of the move.
   imageRoot: ""
   # The folder for writable layers, with the same rules.
   containerRoot: ""

@@ -18,6 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -394,6 +395,88 @@ func TestDisksAtABoot(t *testing.T) {
 		n.run("sixth")
 		n.collect(bounded(t), t)
 		n.checkOffline(bounded(t), t)
+	})
+}
+
+// ctr runs that program for the node's containerd, in the namespace of Docker.
+func (n *movingNode) ctr(script string) string {
+	n.t.Helper()
+	program, err := bin.Path(n.t.Context(), "ctr")
+	testnode.Must(n.t, err)
+	return n.sh(`program=$1 socket=$2; ctr() { "$program" -a "$socket" -n moby "$@"; }; `+script, program, n.Runtime.Socket())
+}
+
+// A snapshot stands for a container: it has no other files. One is from before the move, and one from after it.
+func TestOtherContainersOutlastAnEmptyDisk(t *testing.T) {
+	eachLayout(t, func(t *testing.T, split bool) {
+		n := newMovingNode(t, disk.Ext4, split)
+		folder := func(name string) string { return `$(ctr snapshots mounts /x ` + name + ` | cut -d' ' -f4)` }
+		create := func(name string) {
+			n.ctr("ctr snapshots prepare " + name + "; ctr snapshots label " + name + " containerd.io/gc.root=kept; echo " + name + " >" + folder(name) + "/precious")
+		}
+		create("old")
+		n.moved()
+		create("new")
+		own := n.Disks["images"].Path()
+
+		n.boot()
+		n.replace("empty")
+		n.killAttaching()
+		n.up()
+		testnode.Must(t, n.disks.Free(t.Context()))
+		if aside := n.layout.Aside(); len(aside) != 1 || !strings.Contains(n.sh(`cat "$1"/snapshots/*/fs/precious`, aside[0]), "old") {
+			t.Fatalf("on an empty disk these folders are set aside: %q", aside)
+		}
+
+		n.boot()
+		n.replace("another")
+		if n.up(); len(n.layout.Aside()) != 1 {
+			t.Fatalf("on a second empty disk these folders are set aside: %q", n.layout.Aside())
+		}
+
+		n.boot()
+		n.sh(`umount "$1"; mount --bind "$2" "$1"`, n.mountpoint, own)
+		n.killAttaching()
+		n.up()
+		if got := n.ctr("cat " + folder("old") + "/precious " + folder("new") + "/precious"); got != "old\nnew" || len(n.layout.Aside()) > 0 {
+			t.Errorf("with its own disk the node has %q, and has set aside %q", got, n.layout.Aside())
+		}
+	})
+}
+
+func TestRootBehavesAsAMount(t *testing.T) {
+	eachLayout(t, func(t *testing.T, split bool) {
+		n := newMovingNode(t, disk.Ext4, split)
+		n.moved()
+		n.run("first")
+		root := n.layout.Root
+		mounted := func() bool { return n.sh(`mountpoint -q "$1"/*content && echo yes || true`, root) != "" }
+		if !split { // the split snapshotter keeps the disk busy
+			n.sh(`umount "$1"`, n.mountpoint)
+			if err := n.disks.Detach(); err != nil || !mounted() {
+				t.Fatalf("a running containerd has lost its folders: %v", err)
+			}
+			n.sh(`mount --bind "$2" "$1"`, n.mountpoint, n.Disks["images"].Path())
+		}
+		n.down()
+		if err := os.Rename(root, root+".bak"); err == nil {
+			t.Fatal("the root was renamed, with the mounts in it")
+		}
+		if err := n.disks.Detach(); err != nil || !mounted() {
+			t.Fatalf("the folders of a disk that is mounted are detached: %v", err)
+		}
+		n.sh(`umount -l "$1"`, n.mountpoint)
+		if err := n.disks.Detach(); err != nil || mounted() {
+			t.Fatalf("the folders outlast their disk: %v", err)
+		}
+		n.sh(`mount --bind "$2" "$1"`, n.mountpoint, n.Disks["images"].Path())
+		testnode.Must(t, n.attach())
+		n.sh(`rm -rf "$1"/* || true`, root) // the container still runs
+		if n.up(); n.sandboxes() != 0 || len(n.Images(bounded(t), t)) != 0 {
+			t.Errorf("with an emptied root the node has %d pods, or images", n.sandboxes())
+		}
+		testnode.Pull(bounded(t), t, n.Client, appImage)
+		n.run("second")
 	})
 }
 

@@ -61,7 +61,9 @@ func TestWrongValuesAreRefused(t *testing.T) {
 	for flag, says := range map[string]string{
 		"--set-string=image.repository=": "set image.repository", "--set=mode=CRI": "mode", "--set=reclaimm=true": "reclaimm",
 		"--set=evict=true": "evict needs reclaim", "--set=rollout.leases=0": "leases", "--set=roots.images=a": "roots",
-		"--set=limits.writableLayer=1Gi": "limits need", "--set=redirect=true,mode=crio": "choose one",
+		"--set=disks.images=a": "disks", "--set=disks.images=/a,roots.images=/b": "takes the place of roots",
+		"--set=disks.images=/a,disks.containers=/a,limits.fromPods=true": "limits need",
+		"--set=limits.writableLayer=1Gi":                                 "limits need", "--set=redirect=true,mode=crio": "choose one",
 		"--set=config.reclaim.enabld=true": "enabld", "--set=config.mesure.period=5s": "mesure", "--set=config.measure.period=5": "period",
 		"--set=config.log.level=verbose": "level", "--set=config.memory.limit=1GB": "limit", "--set=config.measure.maxCorePercent=0": "maxCorePercent",
 		"--set=config.reclaim.hostFiles[0].minage=1h": "minage", "--set=daemonMemoryLimit=1GB": "daemonMemoryLimit",
@@ -82,7 +84,7 @@ func TestEachKeyOfTheConfigurationIsAccepted(t *testing.T) {
 
 func TestPodRefusesWhatNeedsTheProxy(t *testing.T) {
 	t.Parallel()
-	for _, values := range []string{"roots: {images: /a}", "redirect: true", "mode: crio", "limits: {fromPods: true}", "config: {snapshotter: {imageRoot: /a}}", "uninstall: true"} {
+	for _, values := range []string{"disks: {images: /a}", "roots: {images: /a}", "redirect: true", "mode: crio", "limits: {fromPods: true}", "config: {snapshotter: {imageRoot: /a}}", "uninstall: true"} {
 		if _, err := chartpod.Pod(t.Context(), "cleave", values); err == nil || !strings.Contains(err.Error(), "the proxy") {
 			t.Errorf("%s: %v", values, err)
 		}

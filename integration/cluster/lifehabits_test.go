@@ -111,7 +111,8 @@ func (n lifeNode) renameRoot() []string {
 
 // importImage is what a node without a registry gets.
 func (n lifeNode) importImage(ref string) []string {
-	n.sh("crictl pull " + ref + "; ctr -n k8s.io images export /disks/empty/image.tar " + ref + "; crictl rmi " + ref + "; sleep 3")
+	// Without --local, ctr may end before the daemon has sent the archive's last bytes.
+	n.sh("crictl pull " + ref + "; ctr -n k8s.io images export --local /disks/empty/image.tar " + ref + "; crictl rmi " + ref + "; sleep 3")
 	const copies = "find /var/lib/containerd /var/lib/cleave-images -xdev -type f -size +90M 2>/dev/null | grep overlayfs"
 	n.sh("ctr -n k8s.io images import /disks/empty/image.tar; rm /disks/empty/image.tar")
 	var harm []string

@@ -166,7 +166,7 @@ func (n lifeNode) upgradeMoved(ref string) {
 			crictl exec $(crictl ps -q --name '^old$') touch /mark; find $root -name mark | grep .`)
 	}
 	if n.form == layersApart {
-		n.says("cleave config", `\n  evict: true`)
+		n.says("cleave config", `\n +evict: true`)
 	}
 	n.has("new", ref)
 	n.unharmed("after the upgrade", "old")

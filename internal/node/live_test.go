@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -163,8 +164,20 @@ func TestLinesOfAKubeletWithOneDisk(t *testing.T) {
 		return out
 	}
 	before := lines()
-	raiseToOneDisk(ours.Thresholds, kubelet, summary.NodeFS)
+	raiseForLayers(ours.Thresholds, kubelet, engine.Detected{ImageApart: true, ContainerApart: true}, &summary)
 	if after := lines(); before[engine.NodeFSAvailable] != 125 || after[engine.NodeFSAvailable] != 250 || after[engine.ImageFSAvailable] != 1000 {
 		t.Errorf("the lines were %v, and are %v", before, after)
+	}
+
+	// With a disk of their own, writable layers have that threshold there, and the kubelet's disk keeps its line.
+	summary = engine.Summary{NodeFS: disk(1000), ImageFS: disk(1000), ContainerFS: disk(4000)}
+	apart := engine.Detected{ContainerApart: true, ContainerOffNode: true}
+	kubelet.Thresholds, _ = engine.WithContainerFS(kubelet.Thresholds, apart.ThresholdLayout())
+	ours, _ = control.Configure(kubelet, apart, summary.Observe())
+	ours.Thresholds = slices.DeleteFunc(ours.Thresholds, func(t engine.Threshold) bool { return t.Inert })
+	before = lines()
+	raiseForLayers(ours.Thresholds, kubelet, apart, &summary)
+	if after := lines(); before[engine.ContainerFSAvailable] != 500 || after[engine.ContainerFSAvailable] != 1000 || after[engine.NodeFSAvailable] != before[engine.NodeFSAvailable] {
+		t.Errorf("with writable layers apart the lines were %v, and are %v", before, after)
 	}
 }

@@ -120,6 +120,14 @@ WHO    not measured yet
 NEXT   the kubelet does nothing; cleave deletes unused images by the kubelet's settings
 LOOK   cleave top
 `},
+		{"the disk of images during a bypass", func(s *Status) {
+			s.Filesystems[0].Roles, s.Holders, s.Kubelet.ImagesUnwatched, s.Mode = []fsstats.Role{fsstats.ImageFS}, nil, true, ModeNone
+			s.Kubelet.Thresholds = Thresholds{"imagefs.available < 10%"}
+		}, `SHORT  /dev/sda1 (images): 1.0Gi free of 80.0Gi; the kubelet does not watch this disk; it counts as short below 8.0Gi
+WHO    not measured yet
+NEXT   the kubelet does nothing, and cleave is not running: ` + "`cleave prune`" + ` deletes unused images
+LOOK   cleave top
+`},
 		{"cleave spares the pods, the kubelet does not", func(s *Status) {
 			reclaims(s)
 			s.Kubelet.Next = []NextPods{{Signal: engine.NodeFSAvailable, Tied: true, Pods: s.Reclaim.Next[0].Pods}}
