@@ -119,7 +119,10 @@ func (n lifeNode) uninstallsAfterMigrate() {
 		n.sh("sed -n " + line[1] + "p " + main + " | grep cleave")
 	}
 	n.unharmed("after the refusal", "old")
-	n.says("cp /run/before "+main+"; cleave uninstall --yes --restart-pods --purge", `(?s)check that a pod starts.*The node runs without cleave`)
+	said = n.out("cp /run/before " + main + "; cleave uninstall --yes --restart-pods 2>&1")
+	if !regexp.MustCompile(`(?s)check that a pod starts.*The node runs without cleave`).MatchString(said) {
+		n.t.Errorf("the uninstall says:\n%s", said)
+	}
 	n.in("old", "true")
 }
 

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
+
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
@@ -192,10 +194,18 @@ func (i *Installer) addProgram(o Options, has present, wish *install.Wish) (err 
 
 // isThisProgram reports whether a file is this process's program, or a copy of it. If that can't be read, it may be.
 func isThisProgram(path string) bool {
-	const own = "/proc/self/exe"
-	a, errA := os.Stat(own)
-	b, errB := os.Stat(path)
-	return errA != nil || errB != nil || os.SameFile(a, b) || a.Size() == b.Size()
+	own, errOwn := digestOf("/proc/self/exe")
+	other, errOther := digestOf(path)
+	return errOwn != nil || errOther != nil || own == other
+}
+
+func digestOf(path string) (digest.Digest, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close() //nolint:errcheck // it is only read
+	return digest.FromReader(f)
 }
 
 // executable is this program, if only root can replace it.
