@@ -79,7 +79,7 @@ func (n lifeNode) fillWithImages(unused []string) []string {
 		n.sh("crictl pull " + ref)
 	}
 	if n.form != plainMount { // other callers than the kubelet are told of both disks
-		n.sh(`socket=$(ls /run/crio/crio.sock /run/cleave/cleave.sock 2>/dev/null | head -1)
+		n.sh(`socket=/run/crio/crio.sock; test -S $socket || socket=/run/cleave/cleave.sock
 			test $(crictl -r unix://$socket -i unix://$socket imagefsinfo | grep mountpoint | sort -u | wc -l) = 2`)
 	}
 	<-time.After(150 * time.Second) // imageMinimumGCAge, from when they were first seen
