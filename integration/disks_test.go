@@ -403,7 +403,7 @@ func (n *movingNode) ctr(script string) string {
 	n.t.Helper()
 	program, err := bin.Path(n.t.Context(), "ctr")
 	testnode.Must(n.t, err)
-	return n.sh(`program=$1 socket=$2; ctr() { "$program" -a "$socket" -n moby "$@"; }; `+script, program, n.Runtime.Socket())
+	return n.sh(`program=$1 socket=$2; ctr() { CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=true "$program" -a "$socket" -n moby "$@"; }; `+script, program, n.Runtime.Socket())
 }
 
 // A snapshot stands for a container: it has no other files. One is from before the move, and one from after it.
@@ -414,9 +414,15 @@ func TestOtherContainersOutlastAnEmptyDisk(t *testing.T) {
 		create := func(name string) {
 			n.ctr("ctr snapshots prepare " + name + "; ctr snapshots label " + name + " containerd.io/gc.root=kept; echo " + name + " >" + folder(name) + "/precious")
 		}
+		const native = "ctr snapshots --snapshotter native "
 		create("old")
+		create("removed")
+		n.ctr(native + "prepare other; " + native + "label other containerd.io/gc.root=kept")
+		const other = "$(" + native + "mounts /x other | cut -d' ' -f4)"
+		n.ctr("echo other >" + other + "/precious")
 		n.moved()
 		create("new")
+		n.ctr("ctr snapshots rm removed") // its files outlast its record
 		own := n.Disks["images"].Path()
 
 		n.boot()
@@ -424,13 +430,15 @@ func TestOtherContainersOutlastAnEmptyDisk(t *testing.T) {
 		n.killAttaching()
 		n.up()
 		testnode.Must(t, n.disks.Free(t.Context()))
-		if aside := n.layout.Aside(); len(aside) != 1 || !strings.Contains(n.sh(`cat "$1"/snapshots/*/fs/precious`, aside[0]), "old") {
+		if aside := n.layout.Aside(); len(aside) != 2 || !strings.Contains(n.sh(`cat "$1"/snapshots/*/fs/precious`, aside[1]), "old") {
 			t.Fatalf("on an empty disk these folders are set aside: %q", aside)
 		}
+		// Removing a snapshot has containerd clean that snapshotter up.
+		n.ctr(native + "prepare brief; " + native + "rm brief; ctr leases create --id gc; ctr leases rm --sync gc")
 
 		n.boot()
 		n.replace("another")
-		if n.up(); len(n.layout.Aside()) != 1 {
+		if n.up(); len(n.layout.Aside()) != 2 {
 			t.Fatalf("on a second empty disk these folders are set aside: %q", n.layout.Aside())
 		}
 
@@ -438,7 +446,7 @@ func TestOtherContainersOutlastAnEmptyDisk(t *testing.T) {
 		n.sh(`umount "$1"; mount --bind "$2" "$1"`, n.mountpoint, own)
 		n.killAttaching()
 		n.up()
-		if got := n.ctr("cat " + folder("old") + "/precious " + folder("new") + "/precious"); got != "old\nnew" || len(n.layout.Aside()) > 0 {
+		if got := n.ctr("cat " + folder("old") + "/precious " + folder("new") + "/precious " + other + "/precious"); got != "old\nnew\nother" || len(n.layout.Aside()) > 0 {
 			t.Errorf("with its own disk the node has %q, and has set aside %q", got, n.layout.Aside())
 		}
 	})
@@ -478,6 +486,38 @@ func TestRootBehavesAsAMount(t *testing.T) {
 		testnode.Pull(bounded(t), t, n.Client, appImage)
 		n.run("second")
 	})
+}
+
+func TestRootIsRestoredFromABackup(t *testing.T) {
+	eachLayout(t, func(t *testing.T, split bool) {
+		n := newMovingNode(t, disk.Ext4, split)
+		n.moved()
+		root, backup := n.layout.Root, t.TempDir()
+		n.down()
+		n.sh(`cp -a "$1"/. "$2"; rm -rf "$1"/* || true`, root, backup)
+		n.up()
+		n.down()
+		n.sh(`rm -rf "$1"/* || true; cp -a "$2"/. "$1"`, root, backup)
+		n.up()
+		n.run("restored")
+	})
+}
+
+// A root that containerd has left says nothing about its containers.
+func TestFormerRootIsEmptied(t *testing.T) {
+	t.Parallel()
+	n := newMovingNode(t, disk.Ext4, true)
+	n.moved()
+	n.run("first")
+	n.down()
+	const layers = `find "$1" "$2" -name kept -o -name work | sort`
+	before := n.sh(layers, n.layout.Images.Folder, n.layout.Containers.Folder)
+	n.disks.OtherRoot = func(context.Context, string) string { return "/data/containerd" }
+	n.sh(`rm -rf "$1"/* || true`, n.layout.Root)
+	testnode.Must(t, n.attach())
+	if after := n.sh(layers, n.layout.Images.Folder, n.layout.Containers.Folder); before == "" || after != before {
+		t.Errorf("the layers were\n%s\nand are\n%s", before, after)
+	}
 }
 
 // The node has pods of its own when it gets the disk.

@@ -140,6 +140,9 @@ func (s *settings) load() (config.Config, error) {
 	if errors.Is(err, config.ErrMissing) && !named {
 		cfg, err = config.Default(), nil
 	}
+	if err == nil && !named {
+		cfg = install.WithInstalledMode(cfg, path)
+	}
 	if err == nil && !named && s.chart != nil {
 		cfg, err = s.chart(cfg)
 	}

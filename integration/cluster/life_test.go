@@ -88,6 +88,7 @@ func TestDiskLife(t *testing.T) {
 		}},
 		{name: "habits", forms: all, events: []event{
 			{"containerd's root is renamed", lifeNode.renameRoot},
+			{"containerd is given another root", lifeNode.changeRoot},
 			{"an image is imported", func(n lifeNode) []string { return n.importImage(releases[0]) }},
 			{"cleave's configuration is overwritten", lifeNode.overwriteConfig},
 			{"cleave's program is broken", lifeNode.breakProgram},

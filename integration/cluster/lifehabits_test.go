@@ -109,6 +109,18 @@ func (n lifeNode) renameRoot() []string {
 	return slices.Concat(harm, n.startsPod("after-mv"), n.harmed(bystanders...))
 }
 
+// changeRoot checks that cleave notices another root in containerd's configuration.
+func (n lifeNode) changeRoot() []string {
+	const main = "/etc/containerd/config.toml"
+	n.sh("cp " + main + " /run/before; sed -i '1a root = \"/data/containerd\"' " + main)
+	if n.form != plainMount {
+		n.says("cleave doctor", `fail +two disks +containerd's root is /data/containerd now`)
+		n.refuses("cleave install --yes", "set the former root again")
+	}
+	n.sh("cp /run/before " + main)
+	return n.harmed(bystanders...)
+}
+
 // importImage is what a node without a registry gets.
 func (n lifeNode) importImage(ref string) []string {
 	// Without --local, ctr may end before the daemon has sent the archive's last bytes.
@@ -124,12 +136,16 @@ func (n lifeNode) importImage(ref string) []string {
 	return harm
 }
 
-// overwriteConfig is what a tool for configuration management does, which knows only the mode.
+// overwriteConfig is what a tool for configuration management does, which knows nothing of the install.
 func (n lifeNode) overwriteConfig() []string {
 	if n.form == plainMount {
 		return nil
 	}
-	n.sh(`mode=$(grep ^mode: /etc/cleave/config.yaml); printf 'version: 1\n%s\n' "$mode" >/etc/cleave/config.yaml; systemctl restart containerd cleave`)
+	if n.form != bothApart {
+		n.sh(`printf 'version: 1\nmode: observe\n' >/etc/cleave/config.yaml`)
+		n.says("cleave doctor", `fail +two disks`)
+	}
+	n.sh(`echo 'version: 1' >/etc/cleave/config.yaml; systemctl restart containerd cleave kubelet`)
 	if n.form == imagesApart {
 		n.says("cleave status --all", "corrects evictions")
 	}
@@ -162,8 +178,10 @@ func (n lifeNode) emptyRoot() []string {
 func (n lifeNode) unmountDisk() []string {
 	must(n.t, n.Reboot(n.t.Context())) // the containers that containerd has forgotten would use the disk
 	n.startsPod("after-boot")
-	n.sh("systemctl stop kubelet; crictl rmp -fa; systemctl stop containerd")
-	harm := n.harmUnless("umount "+n.mountpoint(), "the disk is busy")
+	n.sh("systemctl stop kubelet; crictl rmp -fa; systemctl restart containerd; sleep 2")
+	harm := n.harmUnless("! umount "+n.mountpoint(), "the disk is unmounted under containerd")
+	n.sh("systemctl stop containerd")
+	harm = append(harm, n.harmUnless("umount "+n.mountpoint(), "the disk is busy")...)
 	const users = `test "$(findmnt -rno MAJ:MIN | grep -cx "$(mountpoint -d /disks/a)")" = 1`
 	harm = append(harm, n.harmUnlessSoon(5*time.Second, users, "the disk stays mounted")...)
 	if n.form == plainMount {

@@ -50,6 +50,8 @@ func installedDisksChecks(ctx context.Context, cfg config.Config) []doctor.Check
 	disks := install.ReadDisks(cfg)
 	if why := disks.Stopped(ctx); why != "" {
 		result = doctor.Failed("no pod can start: "+why, "do that, and check again")
+	} else if what, remedy := disks.Mismatch(ctx); what != "" {
+		result = doctor.Failed(what, remedy)
 	} else if lacks, command := disks.Weakness(); lacks != "" {
 		result = doctor.Warned(lacks, "run `"+command+"`; no container restarts")
 	} else if aside := disks.Aside(); len(aside) > 0 {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ const (
 
 // MountDisks is [disks.Node.Attach] under systemd.
 func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
-	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: stopSnapshotter}
+	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: stopSnapshotter, OtherRoot: otherRoot}
 	recovered, err := d.Attach(ctx)
 	forContainerd := serviceOf(os.Getpid()) == containerdUnit
 	if errors.Is(err, disks.ErrNotMounted) && forContainerd {
@@ -40,7 +41,7 @@ func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
 	// None of the rest is a reason to keep containerd from starting.
 	failed := freeLater(ctx, d)
 	if forContainerd {
-		failed = errors.Join(failed, followMounts(ctx, d), releaseAddresses(ctx, d))
+		failed = errors.Join(failed, followMounts(ctx, d), holdDisk(ctx, d), releaseAddresses(ctx, d))
 	}
 	if recovered {
 		failed = errors.Join(failed, startDependents(ctx))
@@ -88,13 +89,61 @@ func followMounts(ctx context.Context, d disks.Node) error {
 			continue
 		}
 		detach := fmt.Sprintf("ExecStop=-%s %s --detach --state-dir=%s", program, systemd.DisksCommand, d.StateDir)
-		out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--no-block", "--collect", "--remain-after-exit", "--unit="+unit,
-			"--description=End cleave's mounts with "+mountpoint, "--property=BindsTo="+p["Id"], "--property=After="+p["Id"], "--property="+detach, "/bin/true").CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("start %s: %w: %s", unit, err, trimmed(out))
+		if err := startTransient(ctx, unit, "End cleave's mounts with "+mountpoint, p["Id"], "--remain-after-exit", "--property="+detach, "/bin/true"); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// holdDisk starts a unit that keeps a file open on the one disk of a layout while containerd runs, so that unmounting it is refused.
+// containerd has its files open through other mounts. The split snapshotter holds its disks itself.
+func holdDisk(ctx context.Context, d disks.Node) error {
+	const unit = followerPrefix + "containerd.service"
+	current, _, err := d.Layouts()
+	if err != nil || current == nil || current.Split() {
+		return err
+	}
+	if p, err := properties(ctx, unit, "LoadState"); err != nil || p["LoadState"] == "loaded" { // it restarts with containerd
+		return err
+	}
+	return startTransient(ctx, unit, "Keep "+current.Images.Folder+" busy while containerd runs", containerdUnit,
+		"--property=StandardInput=file:"+current.Images.MarkerFile(), "/bin/sleep", "infinity")
+}
+
+// startTransient starts a unit that ends with another. args are further options, and the command.
+func startTransient(ctx context.Context, unit, description, boundTo string, args ...string) error {
+	options := []string{"--quiet", "--no-block", "--collect", "--unit=" + unit, "--description=" + description, "--property=BindsTo=" + boundTo, "--property=After=" + boundTo}
+	if out, err := exec.CommandContext(ctx, "systemd-run", append(options, args...)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("start %s: %w: %s", unit, err, trimmed(out))
+	}
+	return nil
+}
+
+// otherRoot is [disks.Node.OtherRoot].
+func otherRoot(ctx context.Context, root string) string {
+	p, err := properties(ctx, containerdUnit, "ExecStart")
+	if err != nil {
+		return ""
+	}
+	target, err := node{}.containerd(ctx, ctdconfig.Target{})
+	if err != nil || target.Containerd == "" {
+		return ""
+	}
+	_, args := commandOf(p["ExecStart"])
+	places, err := ctdconfig.PlacesOf(ctx, target, args)
+	if err != nil || !filepath.IsAbs(places.Root) || resolved(places.Root) == resolved(root) {
+		return ""
+	}
+	return places.Root
+}
+
+// resolved is a path without links, as far as it exists.
+func resolved(path string) string {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		return target
+	}
+	return filepath.Clean(path)
 }
 
 // releaseAddresses releases those of the sandboxes that containerd has no record of, as after a disk has come back empty.
@@ -105,7 +154,13 @@ func releaseAddresses(ctx context.Context, d disks.Node) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, addressesTimeout)
 	defer cancel()
-	pods, err := addresses.Node{Known: current.IDs, PluginDirs: func() ([]string, error) {
+	known := func() ([]string, error) {
+		if other := otherRoot(ctx, current.Root); other != "" {
+			return nil, fmt.Errorf("no addresses were released: containerd's root is %s now", other)
+		}
+		return current.IDs()
+	}
+	pods, err := addresses.Node{Known: known, PluginDirs: func() ([]string, error) {
 		target, err := node{}.containerd(ctx, ctdconfig.Target{})
 		if err != nil {
 			return nil, err

@@ -146,7 +146,7 @@ var errGivenUp = errors.New("systemd has given up")
 func until(ctx context.Context, limit time.Duration, look func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	pause := time.NewTicker(checkPause)
+	began, pause := time.Now(), time.NewTicker(checkPause)
 	defer pause.Stop()
 	for {
 		err := look(ctx)
@@ -154,7 +154,7 @@ func until(ctx context.Context, limit time.Duration, look func(context.Context) 
 			return err
 		}
 		if !wait.On(ctx, pause.C) {
-			return fmt.Errorf("still failing after %s: %w", limit, err)
+			return fmt.Errorf("still failing after %s: %w", time.Since(began).Round(time.Second), err)
 		}
 	}
 }

@@ -51,6 +51,11 @@ func (i *Installer) plan(ctx context.Context, o Options) (p install.Plan, _ erro
 	if err != nil {
 		return p, err
 	}
+	if has.layout != nil && i.offline == nil {
+		if other := otherRoot(ctx, has.layout.Root); other != "" {
+			return p, errors.New(rootHasChanged(other, *has.layout) + ": " + restoreRoot)
+		}
+	}
 	w, err := want(i.cfg, o, a, has)
 	if err != nil {
 		return p, err

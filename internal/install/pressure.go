@@ -151,7 +151,8 @@ func (e effect) costs(prober *fsstats.Prober, cfg config.Config) (out []admissio
 func (e effect) imageFolders(ctx context.Context, n node) []string {
 	ctx, cancel := context.WithTimeout(ctx, folderTimeout)
 	defer cancel()
-	roots, named := n.cfg.Snapshotter, ""
+	roots := n.cfg.Snapshotter
+	var named string
 	switch {
 	case e.namesLayers:
 		named = roots.ContainerRoot

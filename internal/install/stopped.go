@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -66,6 +67,31 @@ func (d Disks) Stopped(ctx context.Context) string {
 		return err.Error()
 	}
 	return o.Cause + ". Put the disk back, or run `systemctl reboot` to go on with this one"
+}
+
+// Mismatch says which setting no longer fits the installed disks, and what to do. Both are empty if all fit.
+func (d Disks) Mismatch(ctx context.Context) (what, remedy string) {
+	has, _ := (&Installer{cfg: d.cfg, out: io.Discard}).present() //nolint:errcheck // then none is known
+	if has.layout == nil {
+		return "", ""
+	}
+	if other := otherRoot(ctx, has.layout.Root); other != "" {
+		return rootHasChanged(other, *has.layout), restoreRoot
+	}
+	if has.mode() == config.ModeCRIO && d.cfg.Mode != config.ModeCRIO {
+		return fmt.Sprintf("the configuration has mode %s, but the kubelet is installed for mode crio, and won't start again", d.cfg.Mode),
+			"run `cleave install --yes`, which connects it for that mode"
+	}
+	if err := (wanted{cfg: d.cfg, layout: has.layout}).checkMode(); err != nil {
+		return err.Error(), "run `cleave install --yes --mode " + string(has.mode()) + "`"
+	}
+	return "", ""
+}
+
+const restoreRoot = "set the former root again, or run `cleave uninstall --yes` and install anew"
+
+func rootHasChanged(now string, l disks.Layout) string {
+	return fmt.Sprintf("containerd's root is %s now, but the disks are mounted into %s", now, l.Root)
 }
 
 // Weakness says what a node lacks that a new install would have, and the command that gives it that. Both are empty on any other

@@ -116,6 +116,19 @@ func WithLayout(cfg config.Config, path string) config.Config {
 	return cfg
 }
 
+// WithInstalledMode gives the configuration of a node with two disks the mode of its install, if the file at path names none.
+// In another mode the kubelet might not start.
+func WithInstalledMode(cfg config.Config, path string) config.Config {
+	if layoutOf(cfg) == nil || config.Sets(path, "mode") {
+		return cfg
+	}
+	has, _ := (&Installer{cfg: cfg}).present() //nolint:errcheck // then the mode is unknown
+	if has.mode() == "" {
+		return cfg
+	}
+	return withMode(cfg, has.mode())
+}
+
 // layoutOf returns the layout that has containerd's files, or will at its next start; nil if there is none, or it is unknown.
 func layoutOf(cfg config.Config) *disks.Layout {
 	current, next, _ := node{cfg: cfg}.disks().Layouts() //nolint:errcheck // containerd does not start then, and says why

@@ -146,6 +146,11 @@ func (n Node) mount(ctx context.Context, s *state) error {
 			return err
 		}
 	}
+	if s.Settled {
+		if err := n.fitRecords(ctx, l); err != nil { // they fit, unless someone has replaced a database
+			fmt.Fprintln(n.Out, "containerd's records were not compared with the split snapshotter's:", err)
+		}
+	}
 	if err := reserve(l.mainDatabase()); errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("the disk of %s is read-only: see `dmesg`, mount it or an empty one for writing, and run `systemctl reboot`", l.Images.Folder)
 	} else if err != nil { // as on a full disk, where the earlier reserve is what containerd lives on

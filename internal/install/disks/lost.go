@@ -144,7 +144,7 @@ func (n Node) forgetLostDisks(ctx context.Context, l Layout) error {
 	for _, p := range l.partsOn(func(d Disk) bool { return d.Lost }) {
 		err := p.unmount()
 		if p.name == overlayFolder {
-			err = errors.Join(err, n.discardLayers(ctx, l, p.old()))
+			err = errors.Join(err, n.discardLayers(ctx, l, overlay, p.old()))
 		} else {
 			err = errors.Join(err, discard(ctx, p.old()))
 		}
@@ -159,7 +159,7 @@ func (n Node) forgetLostDisks(ctx context.Context, l Layout) error {
 		}
 	}
 	if !exists(database) { // no record is left of what overlayfs has from before the move
-		return n.discardLayers(ctx, l, layers)
+		return n.discardLayers(ctx, l, overlay, layers)
 	}
 	all, err := ondisk.Snapshots(filepath.Join(layers, "metadata.db"))
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/install/disks/metadb"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 	"github.com/cleave-cri/cleave/snapshot/split"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
 func errRunning(l Layout) error {
@@ -27,8 +28,16 @@ func (n Node) renew(ctx context.Context, s *state, l Layout) error {
 	if err := errors.Join(errImages, errDisks, errContainers); err != nil {
 		return err
 	}
+	emptied, otherRoot := ownDisks && !exists(l.movedMainDatabase()), ""
+	if n.OtherRoot != nil {
+		otherRoot = n.OtherRoot(ctx, l.Root)
+	}
 	// Whoever has emptied containerd's root has given up its containers. Another disk may be a mistake, and may be taken back.
-	switch emptied := ownDisks && !exists(l.movedMainDatabase()); {
+	switch {
+	case otherRoot != "" && emptied: // containerd misses nothing
+		return nil
+	case otherRoot != "":
+		return fmt.Errorf("a disk is empty or was replaced, and containerd's records in %s don't fit it: put the disk back, or set containerd's root to %s again", otherRoot, l.Root)
 	case emptied:
 		fmt.Fprintln(n.Out, "containerd's database was deleted: starting without images and containers")
 	case running:
@@ -128,4 +137,34 @@ func (l Layout) forgetLostSnapshots(db metadb.DB) error {
 		}
 	}
 	return nil
+}
+
+// fitRecords removes containerd's records of the layers that the split snapshotter does not have, as after containerd's root was
+// restored from a backup. containerd would neither use those nor unpack them again.
+func (n Node) fitRecords(ctx context.Context, l Layout) error {
+	database := l.store().Database
+	if !l.Split() || !exists(database) {
+		return nil
+	}
+	all, err := ondisk.Snapshots(database)
+	if err != nil {
+		return err
+	}
+	has := func(name string) bool { return all[name].ID != "" }
+	lost := 0
+	err = metadb.View(l.movedMainDatabase(), func(db metadb.DB) error {
+		lost = len(slices.DeleteFunc(db.SnapshotKeys(ctdconfig.Snapshotter), has))
+		return nil
+	})
+	if err != nil || lost == 0 {
+		return err
+	}
+	fmt.Fprintf(n.Out, "forgetting containerd's records of %d snapshots that the split snapshotter does not have\n", lost)
+	if err := n.stopSnapshotter(ctx, l); err != nil {
+		return err
+	}
+	if err := split.Unpin(ctx, l.store()); err != nil { // such a root has the ID of another containerd too
+		return err
+	}
+	return metadb.Update(l.movedMainDatabase(), func(db metadb.DB) error { return db.KeepSnapshots(ctdconfig.Snapshotter, has) })
 }

@@ -29,6 +29,8 @@ type Node struct {
 	StopSnapshotter func(context.Context) error
 	// PurgeSnapshotter deletes or only lists the files of a layout's split snapshotter, for [Node.Purge]. nil leaves them.
 	PurgeSnapshotter func(_ context.Context, _ Layout, dry bool) ([]string, error)
+	// OtherRoot returns the root that containerd is configured with, if that is known and is not the given one. It may be nil.
+	OtherRoot func(_ context.Context, root string) string
 	// Problem is the file that says why the last [Node.Attach] has failed. It has to be gone after a boot. Empty means [problemFile].
 	Problem string
 }
@@ -143,6 +145,9 @@ type marker struct {
 	// Complete says that containerd runs on the data, or has. Otherwise it is only a copy, whole or not.
 	Complete bool `json:"complete"`
 }
+
+// MarkerFile is the path of the disk's marker.
+func (d Disk) MarkerFile() string { return d.path(markerName) }
 
 // marker is zero if the disk has none.
 func (d Disk) marker() (m marker, err error) {
