@@ -78,13 +78,13 @@ func TestDiskLife(t *testing.T) {
 		}}}},
 		{name: "two-writers", forms: all[:1], spec: large, events: []event{{"two pods write 32 MiB a second each", func(n lifeNode) []string { return n.deployWriters(2, writes(32)) }}}},
 		{name: "rejoin", forms: []form{imagesApart, layersApart, threeDisks}, spec: medium, first: lifeNode.rejoin, events: []event{
-			{"after a new join, the disk of images fills", func(n lifeNode) []string { return n.fillWithImages(releases[:3]) }},
 			{"after a new join, a pod writes without end", lifeNode.fillLayer},
+			{"after a new join, the disk of images fills", func(n lifeNode) []string { return n.fillWithImages(releases[:3]) }},
 		}},
 		{name: "bypass", forms: []form{imagesApart, imagesInCRI, layersApart}, spec: medium, events: []event{{"during a bypass, a pod writes without end", lifeNode.fillLayerInBypass}}},
 		{name: "mode-cri", forms: []form{imagesInCRI, layersApart, threeDisks}, spec: medium, events: []event{
-			{"the disk of images fills", func(n lifeNode) []string { return n.fillWithImages(releases[:3]) }},
 			{"a pod writes without end", lifeNode.fillLayer},
+			{"the disk of images fills", func(n lifeNode) []string { return n.fillWithImages(releases[:3]) }},
 		}},
 		{name: "habits", forms: all, events: []event{
 			{"containerd's root is renamed", lifeNode.renameRoot},

@@ -45,6 +45,7 @@ func (n lifeNode) fillLayer() []string {
 	<-time.After(20 * time.Second)
 	n.start("writer", kubeadm.Busybox, writes(12))
 	harm := n.awaitEviction("writer")
+	n.sh("rm -f /ballast /disks/a/ballast")
 	if n.form != plainMount {
 		n.sh("if journalctl -u cleave | grep 'evicting a pod'; then exit 1; fi")
 	}
@@ -57,7 +58,7 @@ func (n lifeNode) fillLayerInBypass() []string {
 	}
 	n.sh("cleave bypass; systemctl is-active cleave-passthrough")
 	harm := n.fillLayer()
-	n.sh("rm -f /ballast /disks/a/ballast; cleave bypass --off; test ! -e /run/systemd/system/kubelet.service.d/zz-cleave-bypass.conf")
+	n.sh("cleave bypass --off; test ! -e /run/systemd/system/kubelet.service.d/zz-cleave-bypass.conf")
 	n.says("cleave doctor", `pass +mode cri`)
 	return append(harm, n.harmed(bystanders...)...)
 }
@@ -82,7 +83,9 @@ func (n lifeNode) fillWithImages(unused []string) []string {
 		n.sh(`socket=/run/crio/crio.sock; test -S $socket || socket=/run/cleave/cleave.sock
 			test $(crictl -r unix://$socket -i unix://$socket imagefsinfo | grep mountpoint | sort -u | wc -l) = 2`)
 	}
-	<-time.After(150 * time.Second) // imageMinimumGCAge, from when they were first seen
+	// imageMinimumGCAge counts from when they were first seen, and a running kubelet looks only every five minutes.
+	n.sh("systemctl restart kubelet")
+	<-time.After(150 * time.Second)
 	disk := n.form.imageDisk()
 	n.sh("crictl images | grep release")
 	n.leave(disk, n.mib("size", disk)*14/100)
