@@ -20,10 +20,10 @@ func uninstallCommand() *cobra.Command {
 		Short: "Remove cleave from this node and restore all files",
 		Long: `Show what it takes to undo ` + "`cleave install`" + `. --yes does it: first the kubelet is
 connected to the runtime again, then cleave stops, and at the end a pod has to
-start. In files that were edited since the install, only the kubelet's endpoint
-is restored. It refuses while containerd's own files have copies of cleave's
-settings, and names their lines. Like the install, it does not restart a working
-kubelet while an eviction threshold is met.
+start. In files that were edited since the install, only the kubelet's endpoint,
+mode crio and the roots of a move are restored. It refuses while containerd's own
+files have copies of cleave's settings, and names their lines. Like the install,
+it does not restart a working kubelet while an eviction threshold is met.
 
 It refuses while a container uses the split snapshotter, and deletes that
 snapshotter's image layers through containerd. --restart-pods is for the pods

@@ -50,6 +50,9 @@ func TestMove(t *testing.T) {
 		n.warnsOfFstab()
 		n.plansForAPerson()
 	})
+	each("unwatched", []form{imagesInCRI, layersApart}, func(t *testing.T, f form) {
+		b.join(t, "unwatched-"+f.name, f, nodeSpec{}).tellsOfUnwatchedImages()
+	})
 	each("outcome", []form{imagesApart, {"redirect", "--redirect"}}, func(t *testing.T, f form) {
 		n := b.boot(t, "outcome-"+f.name, f, nodeSpec{})
 		must(t, n.Join(t.Context()))

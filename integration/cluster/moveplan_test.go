@@ -93,6 +93,12 @@ func (n lifeNode) rollsBackWithoutAPod() {
 	n.sh("mount --bind /bin/false $(command -v runc)")
 	n.refuses("cleave install --yes "+n.flags, `(?s)check that a pod starts: .*all files are restored`)
 	n.sh(`umount $(command -v runc); test ! -e /etc/cleave; test -z "$(findmnt -rno TARGET | grep ^/var/lib/containerd)"`)
+	if n.form == imagesApart {
+		n.sh("cleave uninstall --yes --purge")
+		n.sh(`cleave install --yes ` + n.flags + ` >/run/out 2>&1 &
+			until grep -q 'check that a pod starts' /run/out; do sleep 0.01; done; kill $!; wait $! || true
+			cleave uninstall --yes --restart-pods --purge || { cat /run/out; exit 1; }`)
+	}
 }
 
 // passesHangupOn does what NVIDIA's toolkit does after it has changed containerd's configuration.
@@ -182,4 +188,19 @@ func (n lifeNode) upgradeMoved(ref string) {
 		n.t.Errorf("the release's uninstall has left:\n%s", left)
 	}
 	n.has("last", ref)
+}
+
+// tellsOfUnwatchedImages takes the disk of images below the threshold of imagefs, which the kubelet does not apply to it.
+func (n lifeNode) tellsOfUnwatchedImages() {
+	n.start("old", kubeadm.Busybox, appends)
+	disk := n.form.imageDisk()
+	n.leave(disk, n.mib("size", disk)*12/100)
+	falsehood := regexp.MustCompile(`SHORT[^\n]*the kubelet evicts|warn +kubelet restart`)
+	for _, first := range []string{"sleep 12", "cleave bypass"} {
+		if said := n.out(first + "; cleave status || true; cleave doctor || true"); falsehood.MatchString(said) {
+			n.t.Errorf("after `%s`:\n%s", first, said)
+		}
+	}
+	n.sh("systemctl restart kubelet; sleep 20")
+	n.unharmed("after the kubelet's restart", "old")
 }

@@ -49,8 +49,21 @@ func TestTheLineOfAKubeletWithOneDisk(t *testing.T) {
 	t.Parallel()
 	for one, want := range map[bool]State{false: Tight, true: Short} {
 		facts := oneDisk()
+		facts.Filesystems[0].Roles = []string{nodeFS, containerFS}
 		if facts.Kubelet.ImagesUnwatched = one; Of(facts)[0].State != want {
 			t.Errorf("with ImagesUnwatched %t: %+v", one, Of(facts))
+		}
+	}
+}
+
+// With the writable layers on another disk, the kubelet applies the thresholds of images there, and not to its own.
+func TestTheLineOfTheKubeletsDiskWithUnwatchedImages(t *testing.T) {
+	t.Parallel()
+	for unwatched, want := range map[bool]State{false: Short, true: Tight} {
+		facts := oneDisk()
+		facts.Filesystems[0].Roles, facts.Kubelet.ImagesUnwatched = []string{nodeFS, imageFS}, unwatched
+		if got := Of(facts)[0].State; got != want {
+			t.Errorf("with ImagesUnwatched %t it is %v, want %v", unwatched, got, want)
 		}
 	}
 }

@@ -70,7 +70,11 @@ func (f Filesystem) Disk(k Kubelet, inodes bool) Disk {
 	d.Watched = k.Found && (has(nodeFS) || takenForImages || has(containerFS) && k.SeesContainerFS)
 	for _, t := range k.Thresholds {
 		role := roleOf(t.Signal)
-		if t.Inert || t.Signal != signalOf(role, inodes) || !has(role) && !(role == imageFS && takenForImages) {
+		applies := has(role)
+		if role == imageFS { // on a disk that the kubelet does not watch at all, it still says what counts as short
+			applies = takenForImages || has(imageFS) && !has(nodeFS)
+		}
+		if t.Inert || t.Signal != signalOf(role, inodes) || !applies {
 			continue
 		}
 		least := t.Value.Of(seen.Capacity)

@@ -106,6 +106,9 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 			e.skipped[noCleave]++
 			continue
 		}
+		if r.Check == "mode crio" && r.Remedy != "" && noCleave != "" {
+			r.Remedy = "first make cleave run, as `cleave install` does, or the kubelet won't start; then " + r.Remedy
+		}
 		if r.Check == "mode crio" && cfg.Mode == config.ModeCRIO && passesThrough(ctx, own) {
 			r = doctor.Failed("the pass-through serves in place of cleave, so the kubelet does not see its disks and evicts nothing for them",
 				"run `cleave bypass --off`, and restart the kubelet if it has started meanwhile; `journalctl -u cleave` says why cleave has stopped")
@@ -130,7 +133,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		}})
 	}
 	e.results = append(e.results, examineRunning(ctx, socket)...)
-	e.results = roomFirst(ctx, e.results, nodeAtRestart(ctx, found.Kubelet, socket, locate))
+	e.results = roomFirst(ctx, e.results, nodeAtRestart(ctx, cfg, found.Kubelet, socket, locate))
 	for _, why := range slices.Sorted(maps.Keys(e.skipped)) {
 		e.results = append(e.results, doctor.Skipped(e.skipped[why], why))
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -43,12 +44,16 @@ func roomFirst(ctx context.Context, results []doctor.Result, n admission.Node) [
 }
 
 // nodeAtRestart is the node that a kubelet would find now.
-func nodeAtRestart(ctx context.Context, k *kubelet.Settings, control string, locate locateFunc) admission.Node {
+func nodeAtRestart(ctx context.Context, cfg config.Config, k *kubelet.Settings, control string, locate locateFunc) admission.Node {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	layout, _, _ := layoutNow(ctx, control, locate) //nolint:errcheck // the check of the layout reports it
 	if len(layout.Places) == 0 && k != nil {
 		layout, _ = fsstats.NewProber().Resolve(map[fsstats.Role]string{fsstats.NodeFS: k.RootDir.Value}) //nolint:errcheck // then no disk is known
+	}
+	if k != nil && !k.SeesContainerFS() && install.NamesLayers(cfg) {
+		seen := map[fsstats.Role]string{fsstats.NodeFS: k.RootDir.Value, fsstats.ImageFS: cfg.Snapshotter.ContainerRoot}
+		layout, _ = fsstats.NewProber().Resolve(seen) //nolint:errcheck // as above
 	}
 	return admission.Node{Kubelet: k, Layout: layout}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
-// firstPodTimeout bounds the try whether a pod starts before an uninstall.
-const firstPodTimeout = 30 * time.Second
+// podTimeout bounds one start of a pod, with the pull of its sandbox image, and its removal.
+const podTimeout = time.Minute
 
 // withPodCheck adds the step that starts a pod through a socket. It comes last, but before the old copies of a move are deleted:
 // its failure rolls all others back.
@@ -58,9 +58,7 @@ func (i *Installer) withoutInsistingOnAPod(ctx context.Context, uninstall func()
 // Uninstall executes a plan of [Installer.UninstallPlan]. If pods start before it and not afterwards, it is rolled back. A node
 // that starts none in any case can still get rid of cleave.
 func (i *Installer) Uninstall(ctx context.Context, p install.Plan) error {
-	first, cancel := context.WithTimeout(ctx, firstPodTimeout)
-	defer cancel()
-	if startPod(first, i.cfg.Runtime.Endpoint.Path()) != nil {
+	if startPod(ctx, i.cfg.Runtime.Endpoint.Path()) != nil {
 		return i.withoutInsistingOnAPod(ctx, func() error { return i.Run(ctx, p) })
 	}
 	if err := i.Run(ctx, p); err != nil {
@@ -69,8 +67,14 @@ func (i *Installer) Uninstall(ctx context.Context, p install.Plan) error {
 	return endDiversion(ctx)
 }
 
-// startPod starts an empty pod on the node's network through a socket, and removes it.
+// startPod starts an empty pod on the node's network through a socket, and removes it. A start that has begun is not interrupted:
+// containerd would keep its snapshots, and a rollback could not take them away.
 func startPod(ctx context.Context, socket string) (err error) {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), podTimeout)
+	defer cancel()
 	conn, err := upstream.Connect(socket, upstream.Plain(socket))
 	if err != nil {
 		return err
@@ -90,8 +94,8 @@ func startPod(ctx context.Context, socket string) (err error) {
 		return err
 	}
 	// Errors don't count: the kubelet removes pods that it does not know, and may be quicker.
-	removing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-	defer cancel()
+	removing, stop := context.WithTimeout(context.WithoutCancel(ctx), podTimeout)
+	defer stop()
 	_, _ = runtime.RemovePodSandbox(removing, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: pod.GetPodSandboxId()}) //nolint:errcheck // see above
 	return nil
 }

@@ -115,14 +115,13 @@ func inUse(users []string) error {
 // release takes the split snapshotter's pods from it, if that is allowed, and then its snapshots.
 func (n node) release(ctx context.Context) error {
 	return n.withStore(func(s *store) error {
-		if n.restarts == nil {
-			return s.release(ctx)
-		}
-		if err := n.restarts.vacate(ctx, s); err != nil {
-			return err
-		}
-		if err := n.removeLostImages(ctx, s); err != nil {
-			return err
+		if n.restarts != nil {
+			if err := n.restarts.vacate(ctx, s); err != nil {
+				return err
+			}
+			if err := n.removeLostImages(ctx, s); err != nil {
+				return err
+			}
 		}
 		// containerd collects the snapshots of removed containers later.
 		if err := s.collect(withNamespace(ctx, n.cfg.Runtime.Namespace)); err != nil {

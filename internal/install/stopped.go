@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
 // Disks is what an install has set up of the node's disks.
@@ -69,21 +70,25 @@ func (d Disks) Stopped(ctx context.Context) string {
 	return o.Cause + ". Put the disk back, or run `systemctl reboot` to go on with this one"
 }
 
-// Mismatch says which setting no longer fits the installed disks, and what to do. Both are empty if all fit.
+// Mismatch says how the node differs from what its install has set up, and what to do. Both are empty if it does not.
 func (d Disks) Mismatch(ctx context.Context) (what, remedy string) {
-	has, _ := (&Installer{cfg: d.cfg, out: io.Discard}).present() //nolint:errcheck // then none is known
+	i := &Installer{cfg: d.cfg, out: io.Discard}
+	if err := i.installer().Ready(); errors.Is(err, transaction.ErrUnfinished) {
+		return "an install or uninstall is unfinished", "before anything else, run `cleave install --yes --resume`; `cleave install` shows what else you can do"
+	}
+	has, _ := i.present() //nolint:errcheck // then none is known
 	if has.layout == nil {
 		return "", ""
 	}
 	if other := otherRoot(ctx, has.layout.Root); other != "" {
 		return rootHasChanged(other, *has.layout), restoreRoot
 	}
+	if err := (wanted{cfg: d.cfg, layout: has.layout}).checkMode(); err != nil {
+		return err.Error(), "run `cleave install --yes --mode " + string(has.mode()) + "`"
+	}
 	if has.mode() == config.ModeCRIO && d.cfg.Mode != config.ModeCRIO {
 		return fmt.Sprintf("the configuration has mode %s, but the kubelet is installed for mode crio, and won't start again", d.cfg.Mode),
 			"run `cleave install --yes`, which connects it for that mode"
-	}
-	if err := (wanted{cfg: d.cfg, layout: has.layout}).checkMode(); err != nil {
-		return err.Error(), "run `cleave install --yes --mode " + string(has.mode()) + "`"
 	}
 	return "", ""
 }
@@ -105,7 +110,7 @@ func (d Disks) Weakness() (lacks, command string) {
 	if has.layout == nil {
 		return "", ""
 	}
-	if dropIn, err := os.ReadFile(has.splitDropIn); err == nil && !ctdconfig.NamesContainerRoot(dropIn) {
+	if exists(has.splitDropIn) && !NamesLayers(d.cfg) {
 		return "without cleave in its path, the kubelet does not evict the pod that fills the disk of writable layers", repair
 	}
 	dropIns, _ := systemd.DisksDropIns(systemd.DiskUsers{Containerd: containerdUnit, Snapshotter: d.split}, has.program(), d.cfg.StateDir) //nolint:errcheck // then there are none
@@ -128,4 +133,11 @@ func (d Disks) Aside() (folders []string) {
 	}
 	slices.Sort(folders)
 	return slices.Compact(folders)
+}
+
+// NamesLayers reports whether an install has containerd name the disk of the writable layers as its own.
+func NamesLayers(cfg config.Config) bool {
+	has, _ := (&Installer{cfg: cfg}).present() //nolint:errcheck // then it has no drop-in
+	dropIn, err := os.ReadFile(has.splitDropIn)
+	return err == nil && ctdconfig.NamesContainerRoot(dropIn)
 }

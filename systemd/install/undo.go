@@ -3,6 +3,7 @@ package install
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -11,7 +12,7 @@ import (
 
 // Undo plans an uninstall, from the record of the install and the present files. A file that is as
 // the install left it is restored byte for byte. In a file that was changed since, only the
-// kubelet's endpoint is restored. inUse are the containers that use the split snapshotter: if there
+// kubelet's endpoint, mode crio and the snapshotter's roots are restored. inUse are the containers that use the split snapshotter: if there
 // are any, the uninstall is refused. It also undoes an unfinished install that has got as far as that snapshotter.
 func (i Installer) Undo(inUse []string) (Plan, error) {
 	if p, found := i.undoUnfinished(); found && len(inUse) == 0 {
@@ -103,8 +104,27 @@ func restore(e transaction.Edit, now *[]byte) (_ *[]byte, note string, _ error) 
 		return nil, "", fmt.Errorf("%s was edited: remove it, or replace it with `cleave containerd-config --write`", e.Path)
 	case e.Purpose == purposeKubelet:
 		return restoreEndpoint(e, now)
+	case e.Purpose == purposeConfig && e.After != nil:
+		now = restoreDiskSettings(e, now)
 	}
 	return now, e.Path + " was edited since the install and stays unchanged", nil
+}
+
+// diskSetting matches the lines of cleave's configuration that would mislead on a node without the install.
+var diskSetting = regexp.MustCompile(`(?m)^(mode: crio| +imageRoot: .*| +containerRoot: .*)\n`)
+
+// restoreDiskSettings takes those of these lines back that the install has written and nobody has changed.
+func restoreDiskSettings(e transaction.Edit, now *[]byte) *[]byte {
+	text, before := "\n"+string(*now), "\n"
+	if e.Before != nil {
+		before += string(*e.Before)
+	}
+	for _, line := range diskSetting.FindAllString(string(*e.After), -1) {
+		key, _, _ := strings.Cut(line, ":")
+		former := regexp.MustCompile(`(?m)^` + key + `:.*\n`).FindString(before)
+		text = strings.Replace(text, "\n"+line, "\n"+former, 1)
+	}
+	return new([]byte(text[1:]))
 }
 
 // restoreEndpoint restores only the endpoint in a file that was changed since.
