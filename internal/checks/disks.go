@@ -24,7 +24,8 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 	if errors.Is(err, api.ErrNoCleave) {
 		var layout fsstats.Layout
 		layout, err = locate(ctx)
-		s = view.StatusOf(&node.State{Layout: layout, Lines: node.LinesOf(cfg), Kubelet: node.KubeletOn(k, layout)}, view.Beside{}, time.Now())
+		state := &node.State{Layout: layout, Lines: node.LinesOf(cfg), Kubelet: node.KubeletOn(k, layout)}
+		s = view.StatusOf(state, view.Beside{ImagesUnwatched: install.ImagesUnwatched(cfg, k)}, time.Now())
 	}
 	if err != nil {
 		return doctor.Warned("usage of the disks unknown: "+err.Error(), "start the runtime and `cleave serve`")

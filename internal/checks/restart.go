@@ -51,7 +51,7 @@ func nodeAtRestart(ctx context.Context, cfg config.Config, k *kubelet.Settings, 
 	if len(layout.Places) == 0 && k != nil {
 		layout, _ = fsstats.NewProber().Resolve(map[fsstats.Role]string{fsstats.NodeFS: k.RootDir.Value}) //nolint:errcheck // then no disk is known
 	}
-	if k != nil && !k.SeesContainerFS() && install.NamesLayers(cfg) {
+	if install.ImagesUnwatched(cfg, k) {
 		seen := map[fsstats.Role]string{fsstats.NodeFS: k.RootDir.Value, fsstats.ImageFS: cfg.Snapshotter.ContainerRoot}
 		layout, _ = fsstats.NewProber().Resolve(seen) //nolint:errcheck // as above
 	}

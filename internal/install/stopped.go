@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -110,7 +111,7 @@ func (d Disks) Weakness() (lacks, command string) {
 	if has.layout == nil {
 		return "", ""
 	}
-	if exists(has.splitDropIn) && !NamesLayers(d.cfg) {
+	if exists(has.splitDropIn) && !namesLayers(d.cfg) {
 		return "without cleave in its path, the kubelet does not evict the pod that fills the disk of writable layers", repair
 	}
 	dropIns, _ := systemd.DisksDropIns(systemd.DiskUsers{Containerd: containerdUnit, Snapshotter: d.split}, has.program(), d.cfg.StateDir) //nolint:errcheck // then there are none
@@ -135,8 +136,13 @@ func (d Disks) Aside() (folders []string) {
 	return slices.Compact(folders)
 }
 
-// NamesLayers reports whether an install has containerd name the disk of the writable layers as its own.
-func NamesLayers(cfg config.Config) bool {
+// ImagesUnwatched reports whether the install leaves a kubelet blind to the disk of images. It does not ask containerd. k may be nil.
+func ImagesUnwatched(cfg config.Config, k *kubelet.Settings) bool {
+	return k != nil && !k.SeesContainerFS() && cfg.Snapshotter.Enabled() && namesLayers(cfg)
+}
+
+// namesLayers reports whether an install has containerd name the disk of the writable layers as its own.
+func namesLayers(cfg config.Config) bool {
 	has, _ := (&Installer{cfg: cfg}).present() //nolint:errcheck // then it has no drop-in
 	dropIn, err := os.ReadFile(has.splitDropIn)
 	return err == nil && ctdconfig.NamesContainerRoot(dropIn)

@@ -76,6 +76,10 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 	}
 	store := imagestore.NewCache(reader)
 	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers, once: !o.KeepCurrent})
+	in.ImagesUnwatched = func() bool { // for the early verdict, before containerd has named its disk
+		state := once.Observer.State()
+		return state.NamedImages == "" && install.ImagesUnwatched(cfg, state.Kubelet.Settings)
+	}
 	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{}), asked: make(chan struct{})}
 	if o.Brief != nil {
 		once.Skips = func(s *node.State, device string) bool {
