@@ -22,9 +22,11 @@ func (i Installer) guard(t *transaction.Transaction, release bool) {
 	}
 	g.After = func(ctx context.Context) error { return i.InUse(ctx, runtimeSockets(t.Record().Steps)) }
 	g.Before = func(ctx context.Context) error {
-		if release {
+		// The layers of a move that is rolled back are copies, which would keep its disks from being purged.
+		onlyCopies := !release && isMove(t.Record()) && g.After(ctx) == nil
+		if release || onlyCopies {
 			i.Tell(releaseStep().Title)
-			if err := i.Performer.Perform(ctx, releaseStep().Do[0]); errors.Is(err, ErrInUse) {
+			if err := i.Performer.Perform(ctx, releaseStep().Do[0]); release && errors.Is(err, ErrInUse) {
 				return err
 			} else if err != nil { // containerd may not have the snapshotter now
 				i.Tell("the snapshots stay: " + err.Error())
@@ -33,6 +35,11 @@ func (i Installer) guard(t *transaction.Transaction, release bool) {
 		return g.After(ctx)
 	}
 	t.Guard(g)
+}
+
+// isMove reports whether a transaction is an install that moves containerd's files.
+func isMove(r transaction.Record) bool {
+	return r.Kind == kindInstall && slices.ContainsFunc(r.Steps[r.Kept():], func(s transaction.Step) bool { return has(s.Do, VerbDisks) })
 }
 
 // guardOf finds the step that restarts containerd without the split snapshotter.
