@@ -18,7 +18,7 @@ func mountDisksCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if detach {
-				return nodeinstall.DetachDisks(stateDir)
+				return nodeinstall.DetachDisks(cmd.Context(), stateDir)
 			}
 			if free {
 				return nodeinstall.FreeOldDisk(cmd.Context(), stateDir, cmd.OutOrStdout())

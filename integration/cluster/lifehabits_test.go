@@ -183,8 +183,7 @@ func (n lifeNode) unmountDisk() []string {
 	n.startsPod("after-boot")
 	n.sh("systemctl stop kubelet; crictl rmp -fa; systemctl restart containerd; sleep 2")
 	harm := n.harmUnless("! umount "+n.mountpoint(), "the disk is unmounted under containerd")
-	n.sh("systemctl stop containerd")
-	harm = append(harm, n.harmUnless("umount "+n.mountpoint(), "the disk is busy")...)
+	harm = append(harm, n.harmUnless("systemctl stop containerd; umount "+n.mountpoint(), "the disk is busy")...)
 	const users = `test "$(findmnt -rno MAJ:MIN | grep -cx "$(mountpoint -d /disks/a)")" = 1`
 	harm = append(harm, n.harmUnlessSoon(5*time.Second, users, "the disk stays mounted")...)
 	if n.form == plainMount {

@@ -25,6 +25,8 @@ const (
 	followerPrefix = "cleave-on-"
 	// addressesTimeout bounds by how much releasing addresses delays containerd's start.
 	addressesTimeout = 30 * time.Second
+	// snapshotterStopTimeout bounds by how much the split snapshotter's end delays containerd's.
+	snapshotterStopTimeout = 10 * time.Second
 )
 
 // MountDisks is [disks.Node.Attach] under systemd.
@@ -52,8 +54,31 @@ func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
 	return nil
 }
 
-// DetachDisks is [disks.Node.Detach].
-func DetachDisks(stateDir string) error { return disks.Node{StateDir: stateDir}.Detach() }
+// DetachDisks is [disks.Node.Detach] under systemd.
+func DetachDisks(ctx context.Context, stateDir string) (err error) {
+	if serviceOf(os.Getpid()) == containerdUnit {
+		err = endSnapshotterNow(ctx)
+	}
+	return errors.Join(err, disks.Node{StateDir: stateDir}.Detach())
+}
+
+// endSnapshotterNow ends a split snapshotter that systemd is going to stop after containerd. `systemctl stop containerd` does not
+// wait for that, and the disks would still be busy when it returns.
+func endSnapshotterNow(ctx context.Context) error {
+	p, err := properties(ctx, systemd.SnapshotterService, "ActiveState", "Job", "MainPID")
+	if stopsNext := p["ActiveState"] == "active" && p["Job"] != ""; err != nil || !stopsNext {
+		return err
+	}
+	if _, err := systemctl(ctx, "kill", "--kill-who=main", systemd.SnapshotterService); err != nil {
+		return err
+	}
+	return until(ctx, snapshotterStopTimeout, func(context.Context) error {
+		if exists(filepath.Join("/proc", p["MainPID"])) {
+			return errors.New("the split snapshotter has not ended")
+		}
+		return nil
+	})
+}
 
 // startMounts has systemd mount the disks that it knows of. containerd's next try finds them.
 func startMounts(ctx context.Context, d disks.Node) {
