@@ -14,6 +14,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/install/addresses"
 	"github.com/cleave-cri/cleave/internal/install/disks"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
@@ -72,12 +73,14 @@ func endSnapshotterNow(ctx context.Context) error {
 	if _, err := systemctl(ctx, "kill", "--kill-who=main", systemd.SnapshotterService); err != nil {
 		return err
 	}
-	return until(ctx, snapshotterStopTimeout, func(context.Context) error {
-		if exists(filepath.Join("/proc", p["MainPID"])) {
-			return errors.New("the split snapshotter has not ended")
+	ctx, cancel := context.WithTimeout(ctx, snapshotterStopTimeout)
+	defer cancel()
+	for exists(filepath.Join("/proc", p["MainPID"])) {
+		if !wait.For(ctx, 10*time.Millisecond, nil) {
+			return errors.New("the split snapshotter has not ended yet, and keeps its disks busy")
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // startMounts has systemd mount the disks that it knows of. containerd's next try finds them.
