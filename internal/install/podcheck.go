@@ -81,12 +81,31 @@ func startPod(ctx context.Context, socket string) (err error) {
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	runtime := runtimeapi.NewRuntimeServiceClient(conn)
-	linux := &runtimeapi.LinuxPodSandboxConfig{SecurityContext: &runtimeapi.LinuxSandboxSecurityContext{
+	for _, parent := range cgroupParents(ctx, runtime) {
+		if err = startPodIn(ctx, runtime, parent); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// cgroupParents are those to try. containerd 1.7 does not say which cgroup driver it has.
+func cgroupParents(ctx context.Context, runtime runtimeapi.RuntimeServiceClient) []string {
+	const forSystemd, forCgroupfs = "/system.slice", ""
+	answer, err := runtime.RuntimeConfig(ctx, &runtimeapi.RuntimeConfigRequest{})
+	switch {
+	case err != nil || answer.GetLinux() == nil:
+		return []string{forCgroupfs, forSystemd}
+	case answer.GetLinux().GetCgroupDriver() == runtimeapi.CgroupDriver_SYSTEMD:
+		return []string{forSystemd}
+	}
+	return []string{forCgroupfs}
+}
+
+func startPodIn(ctx context.Context, runtime runtimeapi.RuntimeServiceClient, cgroupParent string) error {
+	linux := &runtimeapi.LinuxPodSandboxConfig{CgroupParent: cgroupParent, SecurityContext: &runtimeapi.LinuxSandboxSecurityContext{
 		NamespaceOptions: &runtimeapi.NamespaceOption{Network: runtimeapi.NamespaceMode_NODE},
 	}}
-	if c, err := runtime.RuntimeConfig(ctx, &runtimeapi.RuntimeConfigRequest{}); err == nil && c.GetLinux() != nil && c.GetLinux().GetCgroupDriver() == runtimeapi.CgroupDriver_SYSTEMD {
-		linux.CgroupParent = "/system.slice"
-	}
 	pod, err := runtime.RunPodSandbox(ctx, &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{
 		Metadata: &runtimeapi.PodSandboxMetadata{Name: "cleave-check", Namespace: "kube-system", Uid: strings.ToLower(rand.Text())}, Linux: linux,
 	}})
