@@ -145,7 +145,7 @@ func suites() []row {
 		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
 	}, {
 		name: "test-two-disks", about: "In a cluster by kubeadm, a second disk through its whole life, with cleave's three layouts and with a plain mount",
-		takes: "30 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
+		takes: "45 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
 		vars: []variable{{"CASES", ".*", "a pattern for the subtests of TestMove and TestDiskLife, such as 'running|losses'"}},
 		steps: []step{goTest{
 			name: "two-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", noRace: true,
