@@ -261,7 +261,7 @@ func TestChild(t *testing.T) {
 
 	t.Run("the plan says what it does and changes nothing", func(t *testing.T) {
 		refuses(t, "starts its own containerd on this node: use `cleave install --redirect`", "install", "--yes")
-		plan := run(t, "cleave", "install", "--redirect")
+		plan := run(t, "cleave", "install", "--verbose", "--redirect")
 		for _, want := range []string{"because k3s-server sets it", "exchange their names", "restart k3s.service", "endpoint: unix:///run/k3s/containerd/behind-cleave.sock"} {
 			if !strings.Contains(plan, want) {
 				t.Errorf("the plan does not say %q:\n%s", want, plan)

@@ -109,7 +109,7 @@ func TestInstall(t *testing.T) {
 		}
 	}
 	t.Run("the plan shows the kubelet's line and changes nothing", func(t *testing.T) {
-		plan := run(t, "cleave", "install")
+		plan := run(t, "cleave", "install", "--verbose")
 		for _, want := range []string{"-containerRuntimeEndpoint: \"unix:///run/containerd/containerd.sock\"   # the runtime", "+containerRuntimeEndpoint: \"" + cleaveSocket + "\"   # the runtime", "restart kubelet.service"} {
 			if !strings.Contains(plan, want) {
 				t.Errorf("the plan does not show %q:\n%s", want, plan)
@@ -154,7 +154,7 @@ func TestInstall(t *testing.T) {
 		}
 		run(t, "systemctl", "restart", "kubelet.service")
 		kubeletUses(t, containerdSocket)
-		shown := run(t, "cleave", "install")
+		shown := run(t, "cleave", "install", "--verbose")
 		if !strings.Contains(shown, "restart kubelet.service") || strings.Contains(shown, "containerd.service") {
 			t.Errorf("the plan is\n%s", shown)
 		}

@@ -164,7 +164,7 @@ func TestSystemd(t *testing.T) {
 	})
 	t.Run("in and out with one command", func(t *testing.T) {
 		before := etc(t)
-		plan := run(t, "cleave", "install", "--mode", "observe")
+		plan := run(t, "cleave", "install", "--verbose", "--mode", "observe")
 		if d := differences(before, etc(t)); len(d) > 0 {
 			t.Errorf("showing the plan changed %q", d)
 		}
