@@ -135,6 +135,10 @@ func (f *file) applyHistory(edits []transaction.Edit, w Wish, isWanted bool) (no
 		asRecorded()
 		return note
 	}
+	if fitsAsEdited := edited && f.path == w.ConfigPath && equal(f.present, f.wanted); fitsAsEdited { // the edit may be taken back
+		asRecorded()
+		return ""
+	}
 	for _, e := range slices.Backward(edits) {
 		restored, _, err := restore(e, f.original)
 		if err != nil { // the uninstall will say what to do
