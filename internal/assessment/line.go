@@ -67,7 +67,8 @@ func (f Filesystem) Disk(k Kubelet, inodes bool) Disk {
 	if k.ImagesUnwatched {
 		takenForImages = has(containerFS)
 	}
-	d.Watched = k.Found && (has(nodeFS) || takenForImages || has(containerFS) && k.SeesContainerFS)
+	takenForLayers := has(containerFS) && k.SeesContainerFS
+	d.Watched = k.Found && (has(nodeFS) || takenForImages || takenForLayers)
 	for _, t := range k.Thresholds {
 		role := roleOf(t.Signal)
 		applies := has(role)

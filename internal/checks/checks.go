@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
 	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/internal/lib/statefile"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
@@ -28,7 +29,6 @@ import (
 	"github.com/cleave-cri/cleave/proxy/criocompat/nriplugin"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot"
-	"github.com/cleave-cri/cleave/systemd"
 )
 
 // askTimeout bounds a question to the runtime or to the running cleave.
@@ -112,7 +112,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		if r.Check == "mode crio" && cfg.Mode == config.ModeCRIO && passesThrough(ctx, own) {
 			r = doctor.Failed("the pass-through serves in place of cleave, so the kubelet does not see its disks and evicts nothing for them",
 				"run `cleave bypass --off`, and restart the kubelet if it has started meanwhile; `journalctl -u cleave` says why cleave has stopped")
-			if _, err := os.Stat(systemd.DivertDropIn); err == nil {
+			if install.Diverted() {
 				r = doctor.Warned("the pass-through serves in place of cleave, so the kubelet is connected to containerd and sees one disk",
 					"run `cleave bypass --off`; `journalctl -u cleave` says why cleave has stopped")
 			}

@@ -136,7 +136,8 @@ func namesRoot(answer []byte, root string) bool {
 // isKubelet also knows one that has just started: it keeps its first answer for good. A caller that is not known may be one.
 func (p *process) isKubelet(pid int) bool {
 	known := p.node.Settings()
-	return pid == 0 || known != nil && known.PID == pid || install.RunsKubelet(pid)
+	isKnownKubelet := known != nil && known.PID == pid
+	return pid == 0 || isKnownKubelet || install.RunsKubelet(pid)
 }
 
 // openInspector creates the inspector, and has it run beside the observer.

@@ -55,6 +55,7 @@ func fstabMounts(text string, isFolder func(string) bool) bool {
 func unitStartsAtBoot(properties map[string]string) bool {
 	path := properties["FragmentPath"]
 	generated := strings.HasPrefix(path, "/run/systemd/generator") && properties["SourcePath"] != "/etc/fstab"
-	lasts := path != "" && properties["Transient"] != "yes" && (generated || !strings.HasPrefix(path, "/run/"))
+	hasFile := path != "" && properties["Transient"] != "yes"
+	lasts := hasFile && (generated || !strings.HasPrefix(path, "/run/"))
 	return lasts && properties["WantedBy"]+properties["RequiredBy"] != ""
 }

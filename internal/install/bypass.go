@@ -53,8 +53,8 @@ func GiveBack(cfg config.Config, place string) error {
 	return inplace.Names{Place: place, Own: cfg.Listen.Endpoint.Path()}.GiveBack()
 }
 
-// diverted reports whether the kubelet has containerd's socket for a bypass.
-func diverted() bool { return exists(systemd.DivertDropIn) }
+// Diverted reports whether the kubelet has containerd's socket for a bypass.
+func Diverted() bool { return exists(systemd.DivertDropIn) }
 
 // awaitDiversion waits for [systemd.Divert], and says what the kubelet of mode crio does.
 func (i *Installer) awaitDiversion(ctx context.Context, bypassed bool) error {
@@ -64,7 +64,7 @@ func (i *Installer) awaitDiversion(ctx context.Context, bypassed bool) error {
 		}
 		return nil
 	}
-	if _, err := i.mayRestart(ctx, effect{leavesCRIO: bypassed}); diverted() != bypassed && err != nil {
+	if _, err := i.mayRestart(ctx, effect{leavesCRIO: bypassed}); Diverted() != bypassed && err != nil {
 		if bypassed {
 			fmt.Fprintln(i.out, Warning+"in mode crio the kubelet evicts no pod until it is connected to containerd.")
 		}
@@ -72,7 +72,7 @@ func (i *Installer) awaitDiversion(ctx context.Context, bypassed bool) error {
 		return nil
 	}
 	err := until(ctx, checkTimeout, func(ctx context.Context) error {
-		if diverted() != bypassed || started(ctx, systemd.Divert) {
+		if Diverted() != bypassed || started(ctx, systemd.Divert) {
 			return fmt.Errorf("%s has not restarted the kubelet%s", systemd.Divert, LastWords(ctx, systemd.Divert))
 		}
 		return nil
@@ -88,7 +88,7 @@ func (i *Installer) awaitDiversion(ctx context.Context, bypassed bool) error {
 func (i *Installer) DivertKubelet(ctx context.Context, runtime string) error {
 	for said := false; ; {
 		bypassed := started(ctx, systemd.Passthrough)
-		if bypassed == diverted() || ctx.Err() != nil {
+		if bypassed == Diverted() || ctx.Err() != nil {
 			return nil
 		}
 		_, err := i.mayRestart(ctx, effect{leavesCRIO: bypassed})

@@ -42,7 +42,8 @@ func (i *Installer) addDisks(ctx context.Context, w wanted, has present, wish *i
 	if found, err := find("/"); err == nil {
 		d.Kubelet = found.Service
 	}
-	if wish.Disks = d; !w.moves {
+	wish.Disks = d
+	if !w.moves {
 		return nil
 	}
 	text, err := json.Marshal(l)

@@ -15,7 +15,7 @@ import (
 // folder of images; they are nil and empty while unknown.
 func Undone(cfg config.Config, k *kubelet.Settings, images string) (out []string) {
 	bypassed := ""
-	if k != nil && !diverted() {
+	if k != nil && !Diverted() {
 		bypassed = bypasses(*k, cfg.Listen.Endpoint.String())
 	}
 	elsewhere := cfg.Snapshotter.Enabled() && images != "" && !cfg.Snapshotter.HasRoot(images)

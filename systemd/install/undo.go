@@ -113,7 +113,7 @@ func restore(e transaction.Edit, now *[]byte) (_ *[]byte, note string, _ error) 
 // diskSetting matches the lines of cleave's configuration that would mislead on a node without the install.
 var diskSetting = regexp.MustCompile(`(?m)^(mode: crio| +imageRoot: .*| +containerRoot: .*)\n`)
 
-// restoreDiskSettings takes those of these lines back that the install has written and nobody has changed.
+// restoreDiskSettings takes those of these lines back that the install has written and that are unchanged.
 func restoreDiskSettings(e transaction.Edit, now *[]byte) *[]byte {
 	text, before := "\n"+string(*now), "\n"
 	if e.Before != nil {
