@@ -23,12 +23,18 @@ import (
 // cleave.
 const (
 	handOver = `cleave handover --control "$CLEAVE_CONTROL"`
-	stop     = `pid=$(cleave status --control "$CLEAVE_CONTROL" -o json | sed -n 's/^  "pid": \([0-9]*\),$/\1/p')
+	// A process that ends holds its locks and sockets until its last thread is gone, which is later than its link to the program.
+	stop = `pid=$(cleave status --control "$CLEAVE_CONTROL" -o json | sed -n 's/^  "pid": \([0-9]*\),$/\1/p')
 kill -%s "$pid"
-while [ -e "/proc/$pid/exe" ]; do sleep 0.05; done`
+is_zombie() { grep -qs '^State:.Z' "/proc/$pid/status" && grep -qs '^Threads:.1$' "/proc/$pid/status"; }
+until [ ! -e "/proc/$pid" ] || is_zombie; do sleep 0.05; done`
 	// The mark identifies the lab's processes for lab/cleanup.
 	start = `CLEAVE_LAB_RUN="$CLEAVE_LAB" setsid cleave serve --config "$CLEAVE_CONFIG" >>"$CLEAVE_LAB/cleave/log" 2>&1 </dev/null &
-until cleave status --control "$CLEAVE_CONTROL" >/dev/null 2>&1; do sleep 0.1; done`
+started=$!
+until cleave status --control "$CLEAVE_CONTROL" >/dev/null 2>&1; do
+	kill -0 "$started" || { tail "$CLEAVE_LAB/cleave/log"; exit 1; }
+	sleep 0.1
+done`
 )
 
 // kept plays a scenario and leaves its node running.

@@ -50,6 +50,7 @@ func TestAfterReboot(t *testing.T) {
 	}
 	first := crictlPod{container: staticPod(t, "first")} // in a new container
 	pid := first.pid(t)
+	awaitFirstSurvey(t)
 	doctorIsSilent(t, noThreshold)
 
 	t.Run("logs are deleted on a first boot", deletesLogs)
@@ -137,6 +138,18 @@ func doctorIsSilent(t *testing.T, expected ...string) {
 			t.Errorf("doctor warns on a healthy node: %s", line)
 		}
 	}
+}
+
+// awaitFirstSurvey waits until cleave, which may start before containerd, has seen the node. It asks once a second until then.
+func awaitFirstSurvey(t *testing.T) {
+	t.Helper()
+	eventually(t, "cleave has surveyed the node", func() error {
+		s, err := statusBy(t.Context(), []string{"cleave"})
+		if err == nil && s.Problem != "" {
+			return errors.New(s.Problem)
+		}
+		return err
+	})
 }
 
 // earlierBoot is a file that shows whether the folder of logs has survived the reboot.
