@@ -50,6 +50,26 @@ func (n node) containerd(ctx context.Context, named ctdconfig.Target) (ctdconfig
 	return named, nil
 }
 
+// errNoContainerdUnit says that systemd does not start this node's containerd.
+var errNoContainerdUnit = errors.New("this node has no " + containerdUnit)
+
+// containerdPlaces says where the containerd that a restart of the unit would start keeps its files.
+func (n node) containerdPlaces(ctx context.Context, named ctdconfig.Target) (ctdconfig.Places, error) {
+	p, err := properties(ctx, containerdUnit, "ExecStart")
+	if err != nil {
+		return ctdconfig.Places{}, err
+	}
+	_, args := commandOf(p["ExecStart"])
+	if args == nil {
+		return ctdconfig.Places{}, errNoContainerdUnit
+	}
+	target, err := n.containerd(ctx, named)
+	if err != nil {
+		return ctdconfig.Places{}, err
+	}
+	return ctdconfig.PlacesOf(ctx, target, args)
+}
+
 // commandOf reads the command from what systemctl shows of ExecStart: { path=/usr/bin/containerd ;
 // argv[]=/usr/bin/containerd --config /x ; … }
 func commandOf(shown string) (program string, args []string) {

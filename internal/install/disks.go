@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"time"
 
 	contentapi "github.com/containerd/containerd/api/services/content/v1"
@@ -97,12 +96,7 @@ func freeLater(ctx context.Context, d disks.Node) error {
 		return err
 	}
 	program = cmp.Or(unitsProgram(), program) // the chart runs a copy, which it moves afterwards
-	out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--no-block", "--collect", "--unit="+freeUnit, "--description=Delete the old copies of containerd's files",
-		program, systemd.DisksCommand, "--free", "--state-dir="+d.StateDir).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("start %s: %w: %s", freeUnit, err, trimmed(out))
-	}
-	return nil
+	return startTransient(ctx, freeUnit, "Delete the old copies of containerd's files", program, systemd.DisksCommand, "--free", "--state-dir="+d.StateDir)
 }
 
 // FreeOldDisk deletes the old copies of containerd's files as the containers end that were running at the move.

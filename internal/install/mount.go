@@ -117,7 +117,7 @@ func followMounts(ctx context.Context, d disks.Node) error {
 			continue
 		}
 		detach := fmt.Sprintf("ExecStop=-%s %s --detach --state-dir=%s", program, systemd.DisksCommand, d.StateDir)
-		if err := startTransient(ctx, unit, "End cleave's mounts with "+mountpoint, p["Id"], "--remain-after-exit", "--property="+detach, "/bin/true"); err != nil {
+		if err := startBound(ctx, unit, "End cleave's mounts with "+mountpoint, p["Id"], "--remain-after-exit", "--property="+detach, "/bin/true"); err != nil {
 			return err
 		}
 	}
@@ -135,13 +135,19 @@ func holdDisk(ctx context.Context, d disks.Node) error {
 	if p, err := properties(ctx, unit, "LoadState"); err != nil || p["LoadState"] == "loaded" { // it restarts with containerd
 		return err
 	}
-	return startTransient(ctx, unit, "Keep "+current.Images.Folder+" busy while containerd runs", containerdUnit,
+	return startBound(ctx, unit, "Keep "+current.Images.Folder+" busy while containerd runs", containerdUnit,
 		"--property=StandardInput=file:"+current.Images.MarkerFile(), "/bin/sleep", "infinity")
 }
 
-// startTransient starts a unit that ends with another. args are further options, and the command.
-func startTransient(ctx context.Context, unit, description, boundTo string, args ...string) error {
-	options := []string{"--quiet", "--no-block", "--collect", "--unit=" + unit, "--description=" + description, "--property=BindsTo=" + boundTo, "--property=After=" + boundTo}
+// startBound is [startTransient] for a unit that ends with another.
+func startBound(ctx context.Context, unit, description, boundTo string, args ...string) error {
+	binding := []string{"--property=BindsTo=" + boundTo, "--property=After=" + boundTo}
+	return startTransient(ctx, unit, description, append(binding, args...)...)
+}
+
+// startTransient starts a unit that has no file. args are further options, and the command.
+func startTransient(ctx context.Context, unit, description string, args ...string) error {
+	options := []string{"--quiet", "--no-block", "--collect", "--unit=" + unit, "--description=" + description}
 	if out, err := exec.CommandContext(ctx, "systemd-run", append(options, args...)...).CombinedOutput(); err != nil {
 		return fmt.Errorf("start %s: %w: %s", unit, err, trimmed(out))
 	}
@@ -150,16 +156,7 @@ func startTransient(ctx context.Context, unit, description, boundTo string, args
 
 // otherRoot is [disks.Node.OtherRoot].
 func otherRoot(ctx context.Context, root string) string {
-	p, err := properties(ctx, containerdUnit, "ExecStart")
-	if err != nil {
-		return ""
-	}
-	target, err := node{}.containerd(ctx, ctdconfig.Target{})
-	if err != nil || target.Containerd == "" {
-		return ""
-	}
-	_, args := commandOf(p["ExecStart"])
-	places, err := ctdconfig.PlacesOf(ctx, target, args)
+	places, err := node{}.containerdPlaces(ctx, ctdconfig.Target{})
 	if err != nil || !filepath.IsAbs(places.Root) || resolved(places.Root) == resolved(root) {
 		return ""
 	}
@@ -189,11 +186,7 @@ func releaseAddresses(ctx context.Context, d disks.Node) error {
 		return current.IDs()
 	}
 	pods, err := addresses.Node{Known: known, PluginDirs: func() ([]string, error) {
-		target, err := node{}.containerd(ctx, ctdconfig.Target{})
-		if err != nil {
-			return nil, err
-		}
-		places, err := ctdconfig.PlacesOf(ctx, target, nil)
+		places, err := node{}.containerdPlaces(ctx, ctdconfig.Target{})
 		return places.PluginDirs, err
 	}}.Release(ctx)
 	if len(pods) > 0 {

@@ -148,24 +148,20 @@ func (i *Installer) containerdRoot(ctx context.Context, o Options) (string, erro
 	if endpoint.OwnContainerd("/") != nil {
 		return "", errors.New("k3s or rke2 starts its own containerd on this node, whose files cleave can't move: mount the disk at that containerd's root instead")
 	}
-	target, args := o.Containerd, []string(nil)
+	var places ctdconfig.Places
+	var err error
 	if i.offline == nil {
-		p, err := properties(ctx, containerdUnit, "ExecStart")
-		if err != nil {
-			return "", err
-		}
-		if _, args = commandOf(p["ExecStart"]); args == nil {
-			return "", errors.New("this node has no " + containerdUnit + ", which has to mount the disks: mount the disk at containerd's root instead")
-		}
-		if target, err = i.node.containerd(ctx, target); err != nil {
-			return "", err
-		}
+		places, err = i.node.containerdPlaces(ctx, o.Containerd)
+	} else {
+		places, err = ctdconfig.PlacesOf(ctx, o.Containerd, nil)
 	}
-	places, err := ctdconfig.PlacesOf(ctx, target, args)
+	usesOurSplit := places.Snapshotter == ctdconfig.Snapshotter && i.HasSplit()
 	switch {
+	case errors.Is(err, errNoContainerdUnit):
+		return "", fmt.Errorf("%w, which has to mount the disks: mount the disk at containerd's root instead", err)
 	case err != nil:
 		return "", err
-	case places.Snapshotter != "overlayfs" && (places.Snapshotter != ctdconfig.Snapshotter || !i.HasSplit()):
+	case places.Snapshotter != "overlayfs" && !usesOurSplit:
 		return "", fmt.Errorf("containerd uses the snapshotter %q, and cleave moves only the layers of overlayfs: mount the disk at %s instead", places.Snapshotter, places.Root)
 	case places.OverlayRoot != "":
 		return "", fmt.Errorf("containerd keeps its layers in %s (root_path), outside of its root: move them back, and remove that setting", places.OverlayRoot)

@@ -92,10 +92,11 @@ func (i *Installer) mayChange(o Options, w wanted, has present) error {
 	otherConfig := filepath.Clean(o.ConfigPath) != config.DefaultPath
 	ownContainerd := endpoint.OwnContainerd("/") != nil && i.cfg.Runtime.Endpoint == config.Default().Runtime.Endpoint
 	installedWithoutIt := has.installed && has.wrote(o.ConfigPath) == nil
+	onOwnSocket := has.installed && has.redirect == nil && has.place == nil
 	switch {
 	case otherConfig && (i.offline != nil || installedWithoutIt):
 		return errOtherConfig
-	case has.installed && w.redirect && has.redirect == nil && has.place == nil:
+	case w.redirect && onOwnSocket:
 		return fmt.Errorf("%w, on its own socket: first run `cleave uninstall --yes`", install.ErrInstalled)
 	case i.offline == nil && has.installed && Diverted():
 		return errors.New("the kubelet is connected to containerd for a bypass: end that first, with `cleave bypass --off`")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -76,6 +77,12 @@ func (p present) wrote(path string) []byte {
 		}
 	}
 	return nil
+}
+
+// namesLayers reports whether the install has containerd name the disk of the writable layers as its own.
+func (p present) namesLayers() bool {
+	dropIn, err := os.ReadFile(p.splitDropIn)
+	return err == nil && ctdconfig.NamesContainerRoot(dropIn)
 }
 
 func (p present) mode() config.Mode { return config.Mode(p.record.Note["mode"]) }

@@ -161,7 +161,8 @@ func (e effect) imageFolders(ctx context.Context, n node) []string {
 	default:
 		named = n.imageFolder(ctx)
 	}
-	if seesBoth := n.cfg.Mode == config.ModeCRIO && !e.leavesCRIO && !e.fromSplit; seesBoth && roots.HasRoot(named) {
+	seesBoth := n.cfg.Mode == config.ModeCRIO && !e.leavesCRIO && !e.fromSplit
+	if seesBoth && roots.HasRoot(named) {
 		named = roots.ImageRoot
 	}
 	folders := []string{named}

@@ -35,7 +35,9 @@ func (i *Installer) CheckInstall(ctx context.Context, o Options, programBytes in
 		fixed, err := i.findFixed(ctx)
 		restarts = err != nil || fixed != nil
 	}
-	if moves := o.Images != "" || o.Containers != ""; !restarts && !moves && !((o.Split || o.Redirect) && KubeletFollowsContainerd(ctx)) {
+	moves := o.Images != "" || o.Containers != ""
+	restartsWithContainerd := (o.Split || o.Redirect) && KubeletFollowsContainerd(ctx)
+	if !restarts && !moves && !restartsWithContainerd {
 		return nil
 	}
 	// Even if cleave is running: the answer must be the same after an uninstall.

@@ -15,7 +15,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
-	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
@@ -24,6 +23,9 @@ import (
 type Disks struct {
 	cfg   config.Config
 	disks disks.Node
+	// has is zero if the record can't be read. unfinished says that an install or uninstall was interrupted.
+	has        present
+	unfinished bool
 	// failure is why containerd has not started, with the remedy.
 	failure string
 	// split says that the install has the split snapshotter, moved that containerd's files are on its disks, and unmoved that
@@ -40,12 +42,13 @@ func ReadDisks(cfg config.Config) Disks {
 			d.failure += ". If the disk is lost, see `" + withoutDiskCommand + "`"
 		}
 	}
+	d.has, _ = i.present() //nolint:errcheck // then nothing is known of the install
+	d.unfinished = errors.Is(i.installer().Ready(), transaction.ErrUnfinished)
 	if !cfg.Snapshotter.Enabled() {
 		return d
 	}
-	r, errRecord := i.record()
 	current, wanted, err := d.disks.Layouts()
-	d.split = errRecord == nil && (edited(r.Steps, ctdconfig.DefaultDropIn) != "" || i.UnfinishedSplit())
+	d.split = d.has.splitDropIn != "" || d.has.installed && i.UnfinishedSplit()
 	d.moved, d.unmoved = current != nil, err == nil && wanted == nil
 	return d
 }
@@ -73,11 +76,10 @@ func (d Disks) Stopped(ctx context.Context) string {
 
 // Mismatch says how the node differs from what its install has set up, and what to do. Both are empty if it does not.
 func (d Disks) Mismatch(ctx context.Context) (what, remedy string) {
-	i := &Installer{cfg: d.cfg, out: io.Discard}
-	if err := i.installer().Ready(); errors.Is(err, transaction.ErrUnfinished) {
+	if d.unfinished {
 		return "an install or uninstall is unfinished", "before anything else, run `cleave install --yes --resume`; `cleave install` shows what else you can do"
 	}
-	has, _ := i.present() //nolint:errcheck // then none is known
+	has := d.has
 	if has.layout == nil {
 		return "", ""
 	}
@@ -107,11 +109,11 @@ func (d Disks) Weakness() (lacks, command string) {
 		return weakness(d.cfg), MoveCommand(d.cfg)
 	}
 	const repair = "cleave install --yes"
-	has, _ := (&Installer{cfg: d.cfg, out: io.Discard}).present() //nolint:errcheck // then it lacks nothing that is known
+	has := d.has
 	if has.layout == nil {
 		return "", ""
 	}
-	if exists(has.splitDropIn) && !namesLayers(d.cfg) {
+	if exists(has.splitDropIn) && !has.namesLayers() {
 		return "without cleave in its path, the kubelet does not evict the pod that fills the disk of writable layers", repair
 	}
 	dropIns, _ := systemd.DisksDropIns(systemd.DiskUsers{Containerd: containerdUnit, Snapshotter: d.split}, has.program(), d.cfg.StateDir) //nolint:errcheck // then there are none
@@ -138,12 +140,9 @@ func (d Disks) Aside() (folders []string) {
 
 // ImagesUnwatched reports whether the install leaves a kubelet blind to the disk of images. It does not ask containerd. k may be nil.
 func ImagesUnwatched(cfg config.Config, k *kubelet.Settings) bool {
-	return k != nil && !k.SeesContainerFS() && cfg.Snapshotter.Enabled() && namesLayers(cfg)
-}
-
-// namesLayers reports whether an install has containerd name the disk of the writable layers as its own.
-func namesLayers(cfg config.Config) bool {
+	if k == nil || k.SeesContainerFS() || !cfg.Snapshotter.Enabled() {
+		return false
+	}
 	has, _ := (&Installer{cfg: cfg}).present() //nolint:errcheck // then it has no drop-in
-	dropIn, err := os.ReadFile(has.splitDropIn)
-	return err == nil && ctdconfig.NamesContainerRoot(dropIn)
+	return has.namesLayers()
 }

@@ -141,11 +141,7 @@ func (i *Installer) folders(ctx context.Context, has present) (images, layers st
 	case has.splitDropIn != "":
 		return i.cfg.Snapshotter.ImageRoot, i.cfg.Snapshotter.ContainerRoot
 	}
-	target, err := i.node.containerd(ctx, ctdconfig.Target{})
-	if err != nil || target.Containerd == "" {
-		return "", ""
-	}
-	places, err := ctdconfig.PlacesOf(ctx, target, nil)
+	places, err := i.node.containerdPlaces(ctx, ctdconfig.Target{})
 	if err != nil || places.Snapshotter != "overlayfs" || places.OverlayRoot != "" {
 		return "", ""
 	}

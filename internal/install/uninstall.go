@@ -11,7 +11,6 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/install/disks"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
-	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 )
 
@@ -134,8 +133,8 @@ func (i *Installer) PurgeNote() (string, error) {
 
 // HasSplit reports whether the install has made containerd use the split snapshotter.
 func (i *Installer) HasSplit() bool {
-	r, err := i.record()
-	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != "" || i.UnfinishedSplit()
+	has, _ := i.present() //nolint:errcheck // then it has no drop-in
+	return has.splitDropIn != "" || i.UnfinishedSplit()
 }
 
 // UnfinishedSplit reports whether an unfinished install has got as far as the split snapshotter. No other can be uninstalled.

@@ -42,12 +42,15 @@ func want(configured config.Config, o Options, a asked, has present) (wanted, er
 	if a.layout != nil && has.layout == nil {
 		w.layout, w.moves = a.layout, true
 	}
-	w.split = o.Split || has.splitDropIn != "" || w.layout != nil && w.layout.Split()
+	layoutIsSplit := w.layout != nil && w.layout.Split()
+	w.split = o.Split || has.splitDropIn != "" || layoutIsSplit
 	if w.split && w.layout != nil && !w.layout.Split() {
 		return w, fmt.Errorf("%w, and the split snapshotter needs two disks: first run `cleave uninstall --yes`", install.ErrInstalled)
 	}
 	mode := o.Mode
-	if mayChoose := w.moves && !o.ModeIsGiven && !w.redirect && !has.installed; mayChoose && w.onlyImagesApart() {
+	firstInstallMoves := w.moves && !has.installed
+	mayChoose := firstInstallMoves && !o.ModeIsGiven && !w.redirect
+	if mayChoose && w.onlyImagesApart() {
 		if a.againstCRIO == "" {
 			mode = config.ModeCRIO
 		} else {

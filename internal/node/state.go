@@ -105,7 +105,9 @@ type Layer struct {
 // ImagesUnwatched says that the kubelet takes the disk of the writable layers for that of the images too, which are on another.
 func (s *State) ImagesUnwatched() bool {
 	k, layout := s.Kubelet.Settings, Detected(s.Layout)
-	return s.NamesLayers && k != nil && !k.SeesContainerFS() && layout != nil && layout.ContainerApart
+	seesOneDisk := k != nil && !k.SeesContainerFS()
+	hasTwoDisks := layout != nil && layout.ContainerApart
+	return s.NamesLayers && seesOneDisk && hasTwoDisks
 }
 
 // Incomplete says why usage has not been fully measured since the start; empty once it has.

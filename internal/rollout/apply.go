@@ -189,14 +189,21 @@ func (c change) way() way {
 // takesNothingAway reports whether the new version differs at most by its mode, by settings of cleave alone, and by a move.
 func (c change) takesNothingAway() bool {
 	before, now := optionsOf(c.before.Flags), optionsOf(c.now.Flags)
-	if now.Redirect || before.Redirect || now.Containerd.Containerd != before.Containerd.Containerd || now.Containerd.MainFile != before.Containerd.MainFile {
+	sameContainerd := now.Containerd.Containerd == before.Containerd.Containerd && now.Containerd.MainFile == before.Containerd.MainFile
+	if now.Redirect || before.Redirect || !sameContainerd {
 		return false
 	}
-	if moves(now) && !moves(before) && !before.Split { // the move brings the roots
+	addsMove := moves(now) && !moves(before)
+	if addsMove && !before.Split { // the move brings the roots
 		return c.same(ofStore)
 	}
 	sameDisks := now.Images == before.Images && now.Containers == before.Containers && now.Split == before.Split
-	return (sameDisks || moves(now) && !moves(before)) && c.same(ofRoots)
+	return (sameDisks || addsMove) && c.same(ofRoots)
+}
+
+// movedByHand reports whether the node has a move that the chart's values have not asked for.
+func (c change) movedByHand() bool {
+	return c.from != nil && c.node.moved() && !moves(optionsOf(c.before.Flags))
 }
 
 // prepare returns why the node has to stay as it is. It may mend the node and evict pods.
@@ -208,7 +215,7 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 	case file != "":
 		return block(fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove the file, or the package that owns it", file))
 	}
-	if how == reinstall && !c.now.Uninstall && c.from != nil && c.node.moved() && !moves(optionsOf(c.before.Flags)) {
+	if reinstalls := how == reinstall && !c.now.Uninstall; reinstalls && c.movedByHand() {
 		return block(errors.New("the node is unchanged, because these values need an uninstall, which would take back the move that `cleave install` has made there. " +
 			"First set the value disks to that move, or run `cleave uninstall` on the node"))
 	}
@@ -336,7 +343,8 @@ func (c change) afterInterruption(ctx context.Context) (outcome string, _ error)
 	}
 	how := c.way()
 	now := optionsOf(c.now.Flags)
-	written := err == nil && !c.now.Uninstall && c.node.installed() && !c.node.partial() && c.has(c.to, c.now)
+	installed := c.node.installed() && !c.node.partial()
+	written := err == nil && !c.now.Uninstall && installed && c.has(c.to, c.now)
 	switch {
 	case written && how == reinstall && (now.Split || moves(now)):
 		if err = c.node.upgrade(ctx, false); err == nil {

@@ -50,7 +50,8 @@ func (s *Status) AssessOlder(now time.Time) {
 // WithKubelet is the status for a kubelet that its cleave has not found yet.
 func (s Status) WithKubelet(k node.Kubelet, now time.Time) Status {
 	facts := k.ToAssess()
-	facts.ImagesUnwatched = s.Kubelet != nil && s.Kubelet.ImagesUnwatched && facts.Found && facts.SeesContainerFS == s.Kubelet.SeesContainerFS
+	wasUnwatched := s.Kubelet != nil && s.Kubelet.ImagesUnwatched
+	facts.ImagesUnwatched = wasUnwatched && facts.Found && facts.SeesContainerFS == s.Kubelet.SeesContainerFS
 	s.Kubelet, s.Filesystems = KubeletOf(k), slices.Clone(s.Filesystems)
 	s.Kubelet.ImagesUnwatched = facts.ImagesUnwatched
 	s.reassess(facts, now)

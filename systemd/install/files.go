@@ -237,9 +237,10 @@ func ownUnits(w Wish, has history) (own []systemd.File, _ error) {
 		if err := errors.Join(errPackaged, errOverride); err != nil {
 			return nil, err
 		}
+		packageHasIt := equal(packaged, &u.Content) && override == nil
 		// After the install a package's unit may be of another release than this program, and an override is the operator's.
-		fromPackage := equal(packaged, &u.Content) && override == nil || has.installed && packaged != nil && recorded[path] == nil
-		if !fromPackage {
+		leftToPackage := has.installed && packaged != nil && recorded[path] == nil
+		if !packageHasIt && !leftToPackage {
 			own = append(own, u)
 		}
 	}

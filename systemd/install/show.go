@@ -42,7 +42,9 @@ func (p Plan) write(w io.Writer, withUnits bool) error {
 }
 
 func isOwnUnit(e transaction.Edit) bool {
-	return filepath.Dir(e.Path) == systemd.AdminDir && strings.HasPrefix(filepath.Base(e.Path), "cleave") && (e.Before == nil || e.After == nil)
+	isUnit := filepath.Dir(e.Path) == systemd.AdminDir && strings.HasPrefix(filepath.Base(e.Path), "cleave")
+	createdOrDeleted := e.Before == nil || e.After == nil
+	return isUnit && createdOrDeleted
 }
 
 func showAction(a transaction.Action) string {
