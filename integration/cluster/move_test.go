@@ -266,7 +266,7 @@ func (n lifeNode) uninstallWithoutDisk(used, discarded string) {
 	command := n.remedy("is not mounted", "cleave uninstall")
 	const list = "find /disks/a -printf '%p %s %T@\\n' | sort | sha256sum"
 	files := n.out(list)
-	n.says("cleave uninstall --yes --restart-pods --purge 2>&1", `(?s)is not mounted.*--without-disk.*Nothing was changed`)
+	n.says("cleave uninstall --yes --restart-pods --purge 2>&1", `(?s)is not mounted: /mnt/second is on the filesystem of /\. .*--without-disk.*Nothing was changed`)
 	n.says(command, `WARNING: .*pulled again.*stay untouched`)
 	n.sh(command + " --yes --purge")
 	n.in("old", "true")

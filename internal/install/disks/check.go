@@ -44,6 +44,13 @@ func (d Disk) mounted(holds role, root string) (string, error) {
 	if d.Mountpoint != "" {
 		command = "mount " + shell.Quote(d.Mountpoint)
 	}
+	// A bind mount is named by the disk that it is from.
+	switch on.Device {
+	case ofSystem.Device:
+		on = ofSystem
+	case ofRoot.Device:
+		on = ofRoot
+	}
 	return "", fmt.Errorf("the disk for %s %w: %s is on the filesystem of %s. Mount it or an empty one, as with `%s`", holds, ErrNotMounted, d.Folder, on.Mountpoint, command)
 }
 
