@@ -53,10 +53,15 @@ func requested(t *testing.T) *cleanup.Run {
 // await waits until try succeeds, and logs how long that took.
 func await(t *testing.T, what string, try func() error) {
 	t.Helper()
+	awaitWithin(t, patience, what, try)
+}
+
+func awaitWithin(t *testing.T, limit time.Duration, what string, try func() error) {
+	t.Helper()
 	began := time.Now()
 	for err := try(); err != nil; err = try() {
-		if time.Since(began) > patience {
-			t.Fatalf("%s: not within %s: %v", what, patience, err)
+		if time.Since(began) > limit {
+			t.Fatalf("%s: not within %s: %v", what, limit, err)
 		}
 		<-time.After(time.Second)
 	}

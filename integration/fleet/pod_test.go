@@ -214,8 +214,8 @@ func (r withoutProxy) testEviction(t *testing.T) {
 	if short := r.says(t, "default/filler", "cos"); strings.Contains(short, "evicts nothing") {
 		t.Fatal(short)
 	}
-	event := func(reason, text string) (messages string) {
-		await(t, "an event "+reason, func() error {
+	event := func(reason, text string, limit time.Duration) (messages string) {
+		awaitWithin(t, limit, "an event "+reason, func() error {
 			if messages = r.kubectl(t, "get events -o jsonpath={.items[*].message} --field-selector reason="+reason); messages == "" || !strings.Contains(messages, text) {
 				return fmt.Errorf("there are %q, and cleave says:\n%s", messages, r.do(t, r.plugin, "cos", "--all"))
 			}
@@ -223,14 +223,31 @@ func (r withoutProxy) testEviction(t *testing.T) {
 		})
 		return messages
 	}
-	contains(t, event("Evicted", ""), "Evicted by cleave")
+	contains(t, event("Evicted", "", patience), "Evicted by cleave")
 	timeline := r.inPod(t, "timeline")
 	t.Log(timeline)
 	contains(t, timeline, "reclaimed", "default/filler")
 	r.cos.sh(t, "! crictl images | grep reclaimed")
 	if !t.Failed() {
-		t.Log(event("Failed", "this pod cannot start here before"))
-		r.cos.sh(t, "! pgrep -f 'fallocat[e]'")
+		// A second eviction brings the kubelet's DiskPressure, and a pod can be refused only after that has ended.
+		const transitionPeriod = 5 * time.Minute
+		t.Log(event("Failed", "this pod cannot start here before", transitionPeriod+patience))
+		// The replacement is refused while the evicted pod still has its grace period.
+		r.cos.until(t, "the evicted pod has ended", "! pgrep -f 'fallocat[e]'")
+		r.refusedFillersNeverRan(t)
 		t.Log(r.do(t, r.plugin, "cos"))
+	}
+}
+
+func (r withoutProxy) refusedFillersNeverRan(t *testing.T) {
+	t.Helper()
+	podsWithEvent := func(reason string) []string {
+		return strings.Fields(r.kubectl(t, "get events -o jsonpath={.items[*].involvedObject.name} --field-selector reason="+reason))
+	}
+	started := podsWithEvent("Started")
+	for _, name := range podsWithEvent("Failed") {
+		if strings.HasPrefix(name, "filler-") && slices.Contains(started, name) {
+			t.Errorf("%s was refused, and has started", name)
+		}
 	}
 }
