@@ -23,9 +23,8 @@ import (
 type Disks struct {
 	cfg   config.Config
 	disks disks.Node
-	// has is zero if the record can't be read. unfinished says that an install or uninstall was interrupted.
-	has        present
-	unfinished bool
+	// has is zero if the record can't be read.
+	has present
 	// failure is why containerd has not started, with the remedy.
 	failure string
 	// split says that the install has the split snapshotter, moved that containerd's files are on its disks, and unmoved that
@@ -43,7 +42,6 @@ func ReadDisks(cfg config.Config) Disks {
 		}
 	}
 	d.has, _ = i.present() //nolint:errcheck // then nothing is known of the install
-	d.unfinished = errors.Is(i.installer().Ready(), transaction.ErrUnfinished)
 	if !cfg.Snapshotter.Enabled() {
 		return d
 	}
@@ -76,7 +74,9 @@ func (d Disks) Stopped(ctx context.Context) string {
 
 // Mismatch says how the node differs from what its install has set up, and what to do. Both are empty if it does not.
 func (d Disks) Mismatch(ctx context.Context) (what, remedy string) {
-	if d.unfinished {
+	// Not in [ReadDisks], which each status calls: this takes the journal's lock for a moment.
+	i := &Installer{cfg: d.cfg, out: io.Discard}
+	if err := i.installer().Ready(); errors.Is(err, transaction.ErrUnfinished) {
 		return "an install or uninstall is unfinished", "before anything else, run `cleave install --yes --resume`; `cleave install` shows what else you can do"
 	}
 	has := d.has
