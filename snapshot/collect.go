@@ -54,13 +54,16 @@ func (s *Store) Collect(ctx context.Context) error {
 	return nil
 }
 
+// PokePrefix begins the name of the empty snapshot of [Store.Poke]. A restart of containerd can leave it until its lease expires.
+const PokePrefix = "cleave-poke-"
+
 // Poke makes containerd compare a snapshotter with its own records and remove
 // snapshots that it no longer knows. Otherwise, snapshots that were removed
 // while the snapshotter was down keep their disk space until another snapshot
 // is removed (CTD-63, CTD-64). It creates an empty snapshot and removes it,
 // and returns when containerd has cleaned up.
 func (s *Store) Poke(ctx context.Context, snapshotter string) error {
-	name := "cleave-poke-" + rand.Text()
+	name := PokePrefix + rand.Text()
 	err := s.withLease(ctx, name, func(ctx context.Context) error {
 		snapshots := snapshotsapi.NewSnapshotsClient(s.conn)
 		// Without the lease the snapshot could be collected before it is removed.

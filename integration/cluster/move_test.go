@@ -250,6 +250,11 @@ func (n lifeNode) moveReleased(ref string) {
 	}
 	n.has("new", ref)
 	n.says("cleave doctor >/run/doctor && ! grep 'two disks' /run/doctor && echo passes", "passes")
+	// Another program's snapshot stops an uninstall. The one that an interrupted poke leaves does not.
+	const snapshots = "ctr -n k8s.io snapshots --snapshotter cleave "
+	n.sh(snapshots + "prepare cleave-poke-LEFT; " + snapshots + "prepare of-a-build")
+	n.sh("! cleave uninstall --yes --restart-pods >/run/refusal 2>&1; grep 'snapshot of-a-build' /run/refusal")
+	n.sh(snapshots + "rm of-a-build; " + snapshots + "info cleave-poke-LEFT")
 	n.sh("cleave uninstall --yes --restart-pods --purge; test $(ls /mnt/second) = lost+found")
 	n.create("last", kubeadm.Busybox, corev1.PullIfNotPresent, idle)
 	n.awaitPod("last", "runs", pod.runs)

@@ -181,6 +181,9 @@ func (n lifeNode) upgradeMoved(ref string) {
 	n.unharmed("after the upgrade", "old")
 
 	replace("/usr/bin/released")
+	if n.form != bothApart { // the release's uninstall stops at the snapshot of a poke that a restart has interrupted
+		n.says("/usr/bin/cleave snapshotter status -o json", `"pokedAt"`)
+	}
 	n.sh("systemctl restart containerd")
 	n.has("after-return", ref)
 	n.sh("/usr/bin/cleave uninstall --yes --restart-pods")

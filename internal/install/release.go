@@ -24,6 +24,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/node/upstream"
+	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
@@ -165,7 +166,8 @@ func (s *store) release(ctx context.Context) error {
 			return fmt.Errorf("list the snapshots of %s: %w", space, err)
 		}
 		for _, info := range list {
-			if info.GetKind() != snapshotsapi.Kind_COMMITTED {
+			isOurs := strings.HasPrefix(info.GetName(), snapshot.PokePrefix)
+			if info.GetKind() != snapshotsapi.Kind_COMMITTED && !isOurs {
 				users = append(users, space+": snapshot "+info.GetName())
 			}
 		}
