@@ -197,6 +197,7 @@ linters:
             - "!**/cmd/cleave/*.go"
             - "!**/internal/daemon/*.go"
             - "!**/internal/checks/**"
+            - "!**/internal/api/ask/**"
             - "!**/internal/api/inspect/**"
             - "!**/internal/view/**"
             - "!**/lab/**"
@@ -207,6 +208,12 @@ linters:
             - github.com/cleave-cri/cleave/internal/view/webpage
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/view, desc: it only prints; ask internal/assessment}
+        printing:
+          list-mode: lax
+          files: ["**/internal/view/*.go", "!$test"]
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/api$, desc: it asks nothing; see internal/api/ask}
+            - {pkg: net/http, desc: it asks nothing; see internal/api/ask}
         assessment:
           # It is pure, and the plugin builds it for every system.
           list-mode: lax

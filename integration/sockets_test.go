@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -270,7 +271,7 @@ func reconfigure(ctx context.Context, t *testing.T, c *node.Cleave, cfg config.C
 	}
 	var s view.Status
 	eventually(ctx, t, "a successor", func() (string, bool) {
-		s, err = view.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path()))
+		s, err = ask.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path()))
 		return fmt.Sprintf("%d, %v: %s", s.PID, err, c.LogTail(5)), err == nil && s.PID != before.PID
 	})
 	t.Cleanup(func() {

@@ -20,6 +20,8 @@ import (
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -169,7 +171,7 @@ func fullDaemon(t *testing.T) (socket string) {
 	fs := fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, Mountpoint: "/", CapacityBytes: 1 << 30}
 	s := view.Status{
 		Filesystems: []view.FilesystemStatus{{Disk: node.Disk{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}}}},
-		Prunable:    &fix.Prunable{Keep: []string{"base:*"}, Prunes: []fix.Prune{{Device: "8:1", Risk: fix.Safe, Amount: fix.Amount{Bytes: 1 << 29}}}},
+		Prunable:    &fix.Prunable{Keep: []string{"base:*"}, Prunes: []fix.Prune{{Device: "8:1", Risk: finding.Safe, Amount: fix.Amount{Bytes: 1 << 29}}}},
 	}
 	s.AssessOlder(time.Now())
 	return answering(t, map[string]any{api.StatusPath: s, api.TopPath: top.NodeOf(s, &node.State{}), api.ExplainPath: view.Explained{}})
@@ -231,8 +233,8 @@ func TestStatusOutput(t *testing.T) {
 	if err := decoder.Decode(&got); err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
-	want = want.WithFixFor(view.FlaggedPeer{Flags: []string{"--config", file, "--control", "unix://" + socket}})
-	if diff := cmp.Diff(want, got, cmpopts.IgnoreUnexported(view.Status{}, fix.Step{})); diff != "" {
+	want = ask.WithFixFor(ask.FlaggedPeer{Flags: []string{"--config", file, "--control", "unix://" + socket}}, want)
+	if diff := cmp.Diff(want, got, cmpopts.IgnoreUnexported(view.Status{}, finding.Step{})); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
 	if out, err := run(t, "status", "--config", file, "--control", socket); err != nil || !strings.Contains(out, "\n/dev/sda1 ") || strings.Contains(out, "pid 42") {

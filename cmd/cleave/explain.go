@@ -15,8 +15,8 @@ import (
 	"github.com/cleave-cri/cleave/docs"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view"
 )
 
 func explainCommand() *cobra.Command {
@@ -106,16 +106,16 @@ func explainPod(cmd *cobra.Command, l *looker, output *output, pod, namespace st
 	}
 	err = l.print(cmd, cfg, func(w io.Writer, peer api.Peer) error {
 		if *output == "text" {
-			return view.ExplainPod(cmd.Context(), w, peer, cfg.StateDir, pod)
+			return ask.ExplainPod(cmd.Context(), w, peer, cfg.StateDir, pod)
 		}
-		order, err := view.FetchExplained(cmd.Context(), peer, cfg.StateDir, pod)
+		order, err := ask.FetchExplained(cmd.Context(), peer, cfg.StateDir, pod)
 		if err != nil {
 			return err
 		}
 		return output.writeTo(w, order, nil)
 	})
 	// The state folder may have been copied from a node.
-	if errors.Is(err, node.ErrNoNode) && pod != "" && view.ExplainPod(cmd.Context(), cmd.OutOrStdout(), api.Routes{}, cfg.StateDir, pod) == nil {
+	if errors.Is(err, node.ErrNoNode) && pod != "" && ask.ExplainPod(cmd.Context(), cmd.OutOrStdout(), api.Routes{}, cfg.StateDir, pod) == nil {
 		return nil
 	}
 	if pod != "" && (errors.Is(err, node.ErrNoNode) || errors.Is(err, api.ErrNoCleave)) {

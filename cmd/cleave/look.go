@@ -15,9 +15,9 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/top"
 )
 
@@ -75,7 +75,7 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 // flagged adds the given flags that `cleave prune` has too. Without them a suggested prune could ignore
 // images.keep, or act on another runtime.
 func (l *looker) flagged(cfg config.Config, peer api.Peer) api.Peer {
-	p := view.FlaggedPeer{Peer: peer, Keep: cfg.Images.Keep}
+	p := ask.FlaggedPeer{Peer: peer, Keep: cfg.Images.Keep}
 	if path, named := l.file(); named {
 		p.Flags = []string{"--config", shell.Quote(path)}
 	}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
-	"github.com/cleave-cri/cleave/internal/view"
 )
 
 func planCommand() *cobra.Command {
@@ -21,7 +21,7 @@ It needs containerd and root, but no running cleave.`,
 		Args: cobra.NoArgs,
 	}
 	lookCommand(cmd, func(ctx context.Context, _ config.Config, peer api.Peer, _ []string) (page, error) {
-		return view.FetchPlan(ctx, peer)
+		return ask.FetchPlan(ctx, peer)
 	})
 	return cmd
 }
@@ -30,7 +30,7 @@ func gcCommand() *cobra.Command {
 	var request plan.CollectRequest
 	cmd := showCommand("gc", "Delete dead containers and unused images now, by the kubelet's thresholds and ages",
 		func(ctx context.Context, cfg config.Config) (page, error) {
-			return view.Collect(ctx, cfg.Control.Endpoint.Path(), request)
+			return ask.Collect(ctx, cfg.Control.Endpoint.Path(), request)
 		}, "control")
 	cmd.Flags().BoolVar(&request.DryRun, "dry-run", false, "only show what would be deleted")
 	return cmd

@@ -6,12 +6,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 )
 
 func requestsCommand() *cobra.Command {
 	return showCommand("requests", "Show ephemeral storage of this node's workloads: requests, peak usage and recommended requests",
 		func(ctx context.Context, cfg config.Config) (page, error) {
-			return view.FetchRequests(ctx, cfg.Control.Endpoint.Path())
+			return ask.FetchRequests(ctx, cfg.Control.Endpoint.Path())
 		}, "control")
 }

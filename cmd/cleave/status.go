@@ -11,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -66,14 +67,14 @@ type statusOptions struct {
 }
 
 func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer api.Peer, _ []string) (page, error) {
-	view.MeasureBalances(ctx, peer, view.BalanceRequest{All: o.all || !o.text})
-	s, err := view.Look(ctx, peer)
+	ask.MeasureBalances(ctx, peer, view.BalanceRequest{All: o.all || !o.text})
+	s, err := ask.Look(ctx, peer)
 	if err != nil {
 		return nil, err
 	}
 	s = inspect.WithHidden(ctx, s)
 	if now := time.Now(); o.since > 0 {
-		s = s.Since(ctx, peer, cfg.StateDir, now.Add(-o.since), now)
+		s = ask.Since(ctx, peer, s, cfg.StateDir, now.Add(-o.since), now)
 	}
 	if o.html != "" && ctx.Err() == nil {
 		p, err := live.NewNode(peer, cfg.StateDir).Report(ctx, o.since, nil)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/node/store"
-	"github.com/cleave-cri/cleave/internal/view"
 )
 
 func imagesCommand() *cobra.Command {
@@ -42,7 +42,7 @@ func orphansCommand() *cobra.Command {
 				return list.WriteText(cmd.OutOrStdout(), time.Now())
 			}
 			return l.print(cmd, cfg, func(w io.Writer, peer api.Peer) error {
-				if s, err := view.FetchStatus(cmd.Context(), peer); err == nil {
+				if s, err := ask.FetchStatus(cmd.Context(), peer); err == nil {
 					list.OtherBytes = s.Unowned()
 				}
 				return list.WriteText(w, time.Now())

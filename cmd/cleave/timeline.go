@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/evict/flight"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
 	"github.com/cleave-cri/cleave/internal/evict/shadow"
@@ -69,11 +70,11 @@ func timelineCommand() *cobra.Command {
 				return nil, fmt.Errorf("%w: run it as root", err)
 			}
 			peer, unreached := pastPeer(cmd, s, cfg)
-			past, known := view.ReadPast(ctx, peer, cfg.StateDir)
+			past, known := ask.ReadPast(ctx, peer, cfg.StateDir)
 			if errors.Is(err, fs.ErrNotExist) && !known {
 				return nil, errors.Join(fmt.Errorf("there are no records in %s: only a running cleave writes them", cfg.StateDir), unreached)
 			}
-			if facts, err := view.FetchEvictions(ctx, peer, cfg.StateDir, view.EvictionsRequest{Since: from}); err == nil {
+			if facts, err := ask.FetchEvictions(ctx, peer, cfg.StateDir, view.EvictionsRequest{Since: from}); err == nil {
 				past = past.WithEpisodes(facts)
 			}
 			if errors.Is(err, fs.ErrNotExist) { // without reclaim there are no records

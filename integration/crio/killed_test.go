@@ -20,9 +20,9 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/evict/flight"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kube"
@@ -218,7 +218,7 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{})
+		_, err := ask.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{})
 		ended <- err
 	}()
 	timer := time.NewTimer(after)
@@ -258,7 +258,7 @@ func (k *killedNode) makeDue(t *testing.T) {
 			// Names repeat, because the registry keeps every image in memory.
 			k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d", k.pulled%(2*killedImages)))
 		}
-		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{DryRun: true})
+		done, err := ask.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{DryRun: true})
 		if err != nil {
 			return err
 		}
@@ -279,7 +279,7 @@ func (k *killedNode) completes(t *testing.T, round int) {
 		if available, capacity := k.space(t); available >= capacity*(100-killedLow)/100 {
 			return nil
 		}
-		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{})
+		done, err := ask.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{})
 		available, capacity := k.space(t)
 		if available >= capacity*(100-killedLow)/100 {
 			return nil

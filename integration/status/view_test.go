@@ -17,10 +17,10 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/browser"
 )
 
@@ -183,7 +183,7 @@ func (n *fullNode) addPods(t *testing.T) {
 		if !wait.For(ctx, 5*time.Second, nil) {
 			t.Fatalf("%d pods are measured", measured)
 		}
-		holders, err := view.FetchHolders(t.Context(), api.Socket(n.Cleave.Config().Control.Endpoint.Path()))
+		holders, err := ask.FetchHolders(t.Context(), api.Socket(n.Cleave.Config().Control.Endpoint.Path()))
 		testnode.Must(t, err)
 		measured = len(slices.DeleteFunc(holders, func(h nodestate.Holder) bool { return h.UID == "" || h.AtLeast }))
 	}

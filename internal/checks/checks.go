@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
 	"github.com/cleave-cri/cleave/internal/crio/cgroupagents"
 	"github.com/cleave-cri/cleave/internal/install"
@@ -45,7 +46,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 	found, _ := inspect.FindNode(ctx, cfg, fixedRuntime) //nolint:errcheck // the check of the runtime's socket reports it
 	socket := cfg.Control.Endpoint.Path()
 	absent := errors.Is(api.Socket(socket).Ping(ctx), api.ErrNotRunning)
-	daemon, _ := view.FetchStatus(ctx, api.Socket(socket)) //nolint:errcheck // the check of that socket reports it
+	daemon, _ := ask.FetchStatus(ctx, api.Socket(socket)) //nolint:errcheck // the check of that socket reports it
 	if absent || daemon.NoProxy != nil {
 		cfg = found.Config
 	}
@@ -161,7 +162,7 @@ func (e *examination) run(ctx context.Context, skip string, checks ...doctor.Che
 func examineRunning(ctx context.Context, socket string) (out []doctor.Result) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	s, err := view.FetchStatus(ctx, api.Socket(socket))
+	s, err := ask.FetchStatus(ctx, api.Socket(socket))
 	if err != nil {
 		return nil // another check reports a cleave that does not answer
 	}

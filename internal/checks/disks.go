@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -20,7 +21,7 @@ import (
 
 // checkDisks judges how full the disks are, by the running cleave if there is one.
 func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *kubelet.Settings) doctor.Result {
-	s, err := view.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path()))
+	s, err := ask.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path()))
 	if errors.Is(err, api.ErrNoCleave) {
 		var layout fsstats.Layout
 		layout, err = locate(ctx)

@@ -15,11 +15,11 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 )
 
@@ -72,7 +72,7 @@ func checkHostFiles(ctx context.Context, cfg config.Config, locate locateFunc) d
 func skippedByCleave(ctx context.Context, socket string) (out []plan.Skipped, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, hostFilesWait)
 	defer cancel()
-	planned, err := view.FetchPlan(ctx, api.Socket(socket))
+	planned, err := ask.FetchPlan(ctx, api.Socket(socket))
 	for _, p := range planned {
 		if !slices.ContainsFunc(p.Steps, func(s record.Step) bool { return s.Kind == engine.HostFiles }) {
 			return nil, errors.New(cmp.Or(p.Problem, "the running cleave has no reclaim.hostFiles"))

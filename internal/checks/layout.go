@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -58,7 +59,7 @@ var errPaths = errors.New("check the configured paths")
 
 // layoutNow asks the running cleave for the layout; if none runs, it looks itself.
 func layoutNow(ctx context.Context, socket string, locate locateFunc) (layout fsstats.Layout, problem string, err error) {
-	status, err := view.FetchStatus(ctx, api.Socket(socket))
+	status, err := ask.FetchStatus(ctx, api.Socket(socket))
 	if err == nil {
 		return fsstats.Layout{Places: status.Roles}, status.Problem, nil
 	}

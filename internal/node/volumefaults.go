@@ -13,36 +13,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 )
-
-// VolumeFaults are the troubles of pods' volumes that the figures of the node's disks do not show.
-type VolumeFaults struct {
-	FullInMemory []MemoryVolume    `json:"fullInMemory,omitempty"`
-	Unmounted    []UnmountedVolume `json:"unmounted,omitempty"`
-	// Unchecked says that the check hangs, so that these are the faults of an earlier one.
-	Unchecked bool `json:"volumesUnchecked,omitempty"`
-}
-
-// MemoryVolume is a pod's /dev/shm, or one of its emptyDirs in memory.
-type MemoryVolume struct {
-	// Pod is namespace/name. Volume is the name of the emptyDir; empty for /dev/shm.
-	Pod            string `json:"pod"`
-	Volume         string `json:"volume,omitempty"`
-	CapacityBytes  uint64 `json:"capacityBytes"`
-	AvailableBytes uint64 `json:"availableBytes"`
-}
-
-// UnmountedVolume is a persistent volume whose data is on a disk of the node, because its own filesystem is not mounted.
-type UnmountedVolume struct {
-	// Name is "claim NAMESPACE/NAME" or "volume NAME". Owner is its pod, if it has one.
-	Name  string `json:"name"`
-	Owner string `json:"owner"`
-	// Mountpoint is where the mount is missing, and Device the filesystem that has the data.
-	Mountpoint string `json:"mountpoint"`
-	Device     string `json:"device"`
-	Bytes      uint64 `json:"bytes"`
-}
 
 // VolumeMountpoints are those of the pods' volumes, which Mounts leaves out.
 func (h Host) VolumeMountpoints() []string { return slices.Sorted(maps.Keys(h.volumeMounts)) }
@@ -53,19 +26,19 @@ const volumeCheckWait = time.Second
 // VolumeChecker finds [VolumeFaults] on demand. The zero value is ready; several goroutines may use it.
 type VolumeChecker struct {
 	mu   sync.Mutex
-	last VolumeFaults // guarded by mu
+	last assessment.VolumeFaults // guarded by mu
 	// ended is closed when the check that began at since has ended; nil if there is none. Both are guarded by mu.
 	ended chan struct{}
 	since time.Time
 }
 
 // Check looks at the volumes of a state. While a disk hangs it returns the last result.
-func (c *VolumeChecker) Check(s *State) VolumeFaults {
+func (c *VolumeChecker) Check(s *State) assessment.VolumeFaults {
 	c.mu.Lock()
 	if c.ended == nil {
 		c.ended, c.since = make(chan struct{}), time.Now()
 		go func() { // ends when the disks answer; there is one at most
-			found := VolumeFaults{FullInMemory: s.fullInMemory(), Unmounted: s.unmounted()}
+			found := assessment.VolumeFaults{FullInMemory: s.fullInMemory(), Unmounted: s.unmounted()}
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			close(c.ended)
@@ -86,11 +59,11 @@ func (c *VolumeChecker) Check(s *State) VolumeFaults {
 }
 
 // fullInMemory lists the memory volumes of running pods that have less than a twentieth of their space left.
-func (s *State) fullInMemory() (out []MemoryVolume) {
+func (s *State) fullInMemory() (out []assessment.MemoryVolume) {
 	check := func(pod, volume, path string) {
 		var fs syscall.Statfs_t
 		if syscall.Statfs(s.Host.Root+path, &fs) == nil && fs.Bavail*20 < fs.Blocks && isMountpoint(s.Host.Root+path) {
-			out = append(out, MemoryVolume{pod, volume, fs.Blocks * uint64(fs.Bsize), fs.Bavail * uint64(fs.Bsize)})
+			out = append(out, assessment.MemoryVolume{Pod: pod, Volume: volume, CapacityBytes: fs.Blocks * uint64(fs.Bsize), AvailableBytes: fs.Bavail * uint64(fs.Bsize)})
 		}
 	}
 	running := map[string]string{}
@@ -109,7 +82,9 @@ func (s *State) fullInMemory() (out []MemoryVolume) {
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b MemoryVolume) int { return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Volume, b.Volume)) })
+	slices.SortFunc(out, func(a, b assessment.MemoryVolume) int {
+		return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Volume, b.Volume))
+	})
 	return out
 }
 
@@ -120,14 +95,14 @@ func isMountpoint(folder string) bool {
 }
 
 // unmounted lists the volumes with a mebibyte or more in a folder on which something should be mounted, the largest first.
-func (s *State) unmounted() (out []UnmountedVolume) {
+func (s *State) unmounted() (out []assessment.UnmountedVolume) {
 	missing := sync.OnceValue(s.Host.missingMounts)
 	for i := range s.Ledger {
 		e := &s.Ledger[i]
 		if e.Part.Gone || e.total().Bytes < 1<<20 {
 			continue
 		}
-		v := UnmountedVolume{Name: cmp.Or(e.Name, "a volume"), Bytes: e.total().Bytes}
+		v := assessment.UnmountedVolume{Name: cmp.Or(e.Name, "a volume"), Bytes: e.total().Bytes}
 		switch plugin, name, _ := strings.Cut(e.Key.Part, "/"); {
 		case e.Key.Kind == owners.Pod: // the ledger has only those of its volumes that are not mounted
 			v.Name, v.Mountpoint = "volume "+name, mountpointOf(plugin, e.Folder)
@@ -146,7 +121,7 @@ func (s *State) unmounted() (out []UnmountedVolume) {
 			out = append(out, v)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b UnmountedVolume) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	slices.SortStableFunc(out, func(a, b assessment.UnmountedVolume) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	return out
 }
 

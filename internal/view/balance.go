@@ -2,15 +2,12 @@ package view
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/known"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
@@ -23,13 +20,6 @@ import (
 type BalanceRequest struct {
 	// All asks for those of all disks, and for small amounts too.
 	All bool `json:"all,omitempty"`
-}
-
-// MeasureBalances has the balances measured.
-func MeasureBalances(ctx context.Context, peer api.Peer, r BalanceRequest) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	_ = peer.Ask(ctx, "ask for the balances", http.MethodPost, api.BalancePath, r, &struct{}{}) //nolint:errcheck // an older cleave has none, and the status reports other errors
 }
 
 // Describes says whether a filesystem is among [Status.Described].
@@ -171,20 +161,20 @@ func (f FilesystemStatus) reservedFor() string {
 }
 
 // growSteps are the commands that grow a disk's filesystem.
-func (s Status) growSteps(r Disk) []fix.Step {
+func (s Status) growSteps(r Disk) []finding.Step {
 	f := s.Filesystem(r.Device)
 	return s.notable(r).Spare.Steps(f.Filesystem, cmp.Or(f.Top, f.Mountpoint))
 }
 
 // unseenSteps are the commands that show what du can't see.
-func (s Status) unseenSteps(r Disk) (steps []fix.Step) {
+func (s Status) unseenSteps(r Disk) (steps []finding.Step) {
 	f, b := s.Filesystem(r.Device), s.notable(r)
 	for _, h := range b.Hidden {
 		steps = append(steps, h.Step(r.Device))
 	}
 	if b.SnapshotBytes > 0 {
-		steps = append(steps, fix.Step{
-			Device: r.Device, Bytes: b.SnapshotBytes, Risk: fix.Ask, Command: "btrfs subvolume list " + shell.Quote(cmp.Or(f.Top, f.Mountpoint)),
+		steps = append(steps, finding.Step{
+			Device: r.Device, Bytes: b.SnapshotBytes, Risk: finding.Ask, Command: "btrfs subvolume list " + shell.Quote(cmp.Or(f.Top, f.Mountpoint)),
 			Text: "lists the snapshots: `btrfs subvolume delete` removes one that is not needed",
 		})
 	}

@@ -101,7 +101,7 @@ func (s Status) largestOn(f FilesystemStatus) string {
 
 // nameOf is [node.Holder.Label], but does not say of what is still being measured that it has no owner.
 func (s Status) nameOf(h node.Holder) string {
-	if h.Name == node.HolderNone && h.AtLeast && (s.partial() || s.Problem == "") {
+	if h.Name == node.HolderNone && h.AtLeast && (s.Partial() || s.Problem == "") {
 		return "not measured yet"
 	}
 	if s.dockersImages(h.Name) {
@@ -153,7 +153,7 @@ func (s Status) faults(now time.Time) []string {
 // Unowned is the usage without an owner on the disks of the kubelet and of containerd; 0 while some is not measured.
 func (s Status) Unowned() (bytes uint64) {
 	for _, f := range s.Filesystems {
-		if f.Unmeasured > 0 || s.partial() {
+		if f.Unmeasured > 0 || s.Partial() {
 			return 0
 		}
 		if len(f.Roles) > 0 && !f.Roles[0].Further() {

@@ -37,7 +37,8 @@ type Grower struct {
 	InodesPerSecond int64  `json:"inodesPerSecond"`
 }
 
-func (s Status) partial() bool { return s.Direct != nil && s.Direct.Partial }
+// Partial reports whether a command is still measuring.
+func (s Status) Partial() bool { return s.Direct != nil && s.Direct.Partial }
 
 func (s Status) noRuntime() bool { return s.Direct != nil && s.Direct.NoRuntime }
 

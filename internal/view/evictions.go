@@ -1,8 +1,6 @@
 package view
 
 import (
-	"context"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -10,11 +8,9 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/assessment/episode"
 	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
-	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
 )
@@ -31,39 +27,6 @@ type EvictionsRequest struct {
 
 // LastWithin is how long a verdict waits for the last episode to be looked for, and a quarter of it for the result.
 const LastWithin = 700 * time.Millisecond
-
-// readLastEpisode has the last episode found for the next status.
-func readLastEpisode(ctx context.Context, peer api.Peer) {
-	ctx, cancel := context.WithTimeout(ctx, LastWithin+LastWithin/4)
-	defer cancel()
-	_ = peer.Ask(ctx, "ask for the last evictions", http.MethodPost, api.EvictionsPath, EvictionsRequest{Last: true}, new(any)) //nolint:errcheck // an older cleave can't
-}
-
-// FetchEvictions returns what the node and its history have of past evictions. The latter is there in spite of an error.
-func FetchEvictions(ctx context.Context, peer api.Peer, stateDir string, r EvictionsRequest) (f episode.Facts, _ error) {
-	err := peer.Ask(ctx, "ask for past evictions", http.MethodPost, api.EvictionsPath, r, &f)
-	if len(f.Nodes) == 0 {
-		f.Nodes = []episode.Node{{}}
-	}
-	n := &f.Nodes[0]
-	h, _ := archive.Read(stateDir, time.Time{}, time.Now()) //nolint:errcheck // only a running cleave keeps one
-	if err != nil {
-		past, _ := ReadPast(ctx, peer, stateDir) // an older cleave has only this
-		h.Events = past.Events
-	}
-	for _, e := range h.Events {
-		if e.What == "evicted" {
-			f.Evictions = append(f.Evictions, evictionOf(e, n.Name, explain.HeldBy(h.Events, e.UID)))
-		}
-	}
-	asked := slices.DeleteFunc(f.Merged(), func(e episode.Eviction) bool { return !episode.Names(r.Pod, e.Pod) })
-	for _, s := range h.Samples {
-		if slices.ContainsFunc(asked, func(e episode.Eviction) bool { return s.At.Sub(e.At).Abs() <= episode.GrowthPeriod }) {
-			n.Past = append(n.Past, s)
-		}
-	}
-	return f, err
-}
 
 // Kept lists the hostPaths and claims that the verdict names.
 func (s Status) Kept(now time.Time) (out []episode.Kept) {
@@ -92,8 +55,8 @@ func (s Status) Kept(now time.Time) (out []episode.Kept) {
 	return out
 }
 
-// evictionOf reads an eviction in the history, which has only its text.
-func evictionOf(e explain.Event, nodeName, had string) episode.Eviction {
+// EvictionOf reads an eviction in the history, which has only its text.
+func EvictionOf(e explain.Event, nodeName, had string) episode.Eviction {
 	out := episode.Eviction{Pod: e.Pod, UID: e.UID, Node: nodeName, At: e.At, Had: had, Sources: []episode.Source{episode.FromHistory}}
 	if message, ok := strings.CutPrefix(e.Text, kubeletSaid); ok {
 		out.Message, out.Reason = message, episode.Parse(message)

@@ -1,38 +1,19 @@
 package view
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
-	"github.com/cleave-cri/cleave/internal/node/kernellimits"
 )
 
 // Failures are what gives "no space left on device", whatever the disks have free now.
 type Failures struct {
 	// FailingPods has one container of each, the proven failures first.
-	FailingPods  []enospc.Failure     `json:"failingPods,omitempty"`
-	KernelLimits []kernellimits.Limit `json:"kernelLimits,omitempty"`
-}
-
-// ReadFailures has them looked for. The next status has them too.
-func ReadFailures(ctx context.Context, peer api.Peer) (f Failures) {
-	_ = peer.Ask(ctx, "ask what fails for lack of space", http.MethodGet, api.FailuresPath, nil, &f) //nolint:errcheck // an older cleave can't, and the status reports other errors
-	return f
-}
-
-// Prepare is [ReadPressure] and [ReadFailures] side by side, since both may wait for the API server.
-func Prepare(ctx context.Context, peer api.Peer) {
-	var reading sync.WaitGroup
-	reading.Go(func() { ReadFailures(ctx, peer) })
-	ReadPressure(ctx, peer)
-	reading.Wait()
+	FailingPods  []enospc.Failure `json:"failingPods,omitempty"`
+	KernelLimits []enospc.Limit   `json:"kernelLimits,omitempty"`
 }
 
 // Proven says that there is more to them than the word of a pod.
@@ -40,16 +21,16 @@ func (f Failures) Proven() bool {
 	return slices.ContainsFunc(f.FailingPods, enospc.Failure.Proven) || len(f.usedUp()) > 0
 }
 
-func (f Failures) usedUp() []kernellimits.Limit {
-	return slices.DeleteFunc(slices.Clone(f.KernelLimits), func(l kernellimits.Limit) bool { return !l.UsedUp() })
+func (f Failures) usedUp() []enospc.Limit {
+	return slices.DeleteFunc(slices.Clone(f.KernelLimits), func(l enospc.Limit) bool { return !l.UsedUp() })
 }
 
 func (f Failures) pullFails() bool {
 	return slices.ContainsFunc(f.FailingPods, func(p enospc.Failure) bool { return p.Stage == enospc.Pull && p.Lacks == enospc.Disk })
 }
 
-// ofPod are those of the pods with a name, or namespace/name.
-func (f Failures) ofPod(name string) []enospc.Failure {
+// OfPod are those of the pods with a name, or namespace/name.
+func (f Failures) OfPod(name string) []enospc.Failure {
 	return slices.DeleteFunc(slices.Clone(f.FailingPods), func(p enospc.Failure) bool { return name != p.Pod && name != p.Namespace+"/"+p.Pod })
 }
 
@@ -77,7 +58,7 @@ func (f Failures) PodLines(now time.Time) (lines []string) {
 }
 
 // LimitLines word limits of the kernel.
-func LimitLines(limits []kernellimits.Limit) (lines []string) {
+func LimitLines(limits []enospc.Limit) (lines []string) {
 	for _, l := range limits {
 		text := fmt.Sprintf("%d of %d %s are in use", l.Used, l.Max, l.Resource)
 		if l.User != nil {

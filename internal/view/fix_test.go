@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -20,7 +22,7 @@ func TestFix(t *testing.T) {
 		deletes = "kubectl delete pod thumbs -n media    # frees 31.0Gi: its logs and the files in its containers are lost; tell the owner of Deployment media/thumbs"
 		asks    = "# ask the owner of Deployment media/thumbs what may go of its 31.0Gi"
 	)
-	images := []fix.Prune{{Device: "8:1", What: "15 unused images", Risk: fix.Safe, Amount: fix.Amount{Bytes: 10 << 30, Inodes: 500}}}
+	images := []fix.Prune{{Device: "8:1", What: "15 unused images", Risk: finding.Safe, Amount: fix.Amount{Bytes: 10 << 30, Inodes: 500}}}
 	for _, tc := range []struct {
 		name   string
 		change func(*Status, *kube.Pod)
@@ -42,7 +44,7 @@ func TestFix(t *testing.T) {
 		{"a part was not searched", func(s *Status, _ *kube.Pod) { s.Prunable.Problems = []string{"images: no answer yet"} }, "cleave prune    # shows what can be deleted, and asks; how much is unknown: images: no answer yet\n       " + asks},
 		{"a late registry has images that may be enough", func(s *Status, _ *kube.Pod) {
 			s.Prunable.Problems, s.Prunable.Unsure = []string{"no answer yet"}, map[string]fix.Amount{"8:1": {Bytes: 10 << 30}}
-			s.Prunable.Prunes = []fix.Prune{{Device: "8:1", Include: []string{"host-logs"}, Risk: fix.Lossy, Amount: fix.Amount{Bytes: 1 << 20}}}
+			s.Prunable.Prunes = []fix.Prune{{Device: "8:1", Include: []string{"host-logs"}, Risk: finding.Lossy, Amount: fix.Amount{Bytes: 1 << 20}}}
 		}, "cleave prune    # shows what can be deleted, and asks; how much is unknown: no answer yet\n       " + asks},
 		{"its images are too small to matter", func(s *Status, _ *kube.Pod) {
 			s.Prunable.Problems, s.Prunable.Unsure = []string{"no answer yet"}, map[string]fix.Amount{"8:1": {Bytes: 1 << 20}}
@@ -60,7 +62,7 @@ func TestFix(t *testing.T) {
 		{"hostPath", func(s *Status, _ *kube.Pod) { s.Holders[1].Parts[0].Class = node.ClassHostPath }, asks + ": the data stays if the pod is deleted"},
 		{"a volume that is no emptyDir", func(s *Status, _ *kube.Pod) { s.Holders[1].Parts[0].Class = node.ClassVolumes }, asks},
 		{"its claim was never mounted", func(s *Status, _ *kube.Pod) {
-			s.Unmounted = []node.UnmountedVolume{{Name: "claim db", Owner: "media/thumbs"}}
+			s.Unmounted = []assessment.UnmountedVolume{{Name: "claim db", Owner: "media/thumbs"}}
 		},
 			asks + "\n       # ask the owner of claim db to back up its data before the pod is deleted or the volume is mounted: this may be the only copy"},
 		{"nearly full", func(s *Status, _ *kube.Pod) { s.Filesystems[0].AvailableBytes = 16 << 30 }, asks},
@@ -80,7 +82,7 @@ func TestFix(t *testing.T) {
 			tc.change(&s, pod)
 			s.AssessOlder(now)
 			s.PodSpecs = fix.PodSpecs(s.Holders, kube.Merge(kube.Snapshot{Source: kube.SourceAPIServer, AsOf: now, Pods: []*kube.Pod{pod}}))
-			s.Fix = slices.DeleteFunc(s.WithFix().Fix, func(step fix.Step) bool { return step.Lasting })
+			s.Fix = slices.DeleteFunc(s.WithFix().Fix, func(step finding.Step) bool { return step.Lasting })
 			if _, got, _ := strings.Cut(strings.Join(s.Verdict(now), "\n"), "\nFIX    "); got != tc.want {
 				t.Errorf("got:\n%s\nwant:\n%s", got, tc.want)
 			}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/known"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
@@ -11,7 +12,7 @@ import (
 )
 
 // question says what to do about what is left of a holder after the other steps.
-func (s Status) question(r Disk, d fix.Disk, h node.Holder) fix.Step {
+func (s Status) question(r Disk, d fix.Disk, h node.Holder) finding.Step {
 	data, name := s.dataOf(r, h), h.Label()
 	covered := s.covered(h, data)
 	a := fix.Amount{Bytes: int64(h.Bytes), Inodes: int64(h.Inodes)}.Minus(covered)
@@ -62,7 +63,7 @@ func (s Status) question(r Disk, d fix.Disk, h node.Holder) fix.Step {
 			text = "shows the " + d.Format(a) + what + ": have the program that wrote them delete them"
 		}
 	}
-	return fix.Step{Device: r.Device, Command: command, Bytes: a.Bytes, Inodes: a.Inodes, Text: text, Risk: fix.Ask}
+	return finding.Step{Device: r.Device, Command: command, Bytes: a.Bytes, Inodes: a.Inodes, Text: text, Risk: finding.Ask}
 }
 
 // FolderOnHost is the folder or file that has much of an owner, if it may be in a hostPath; else it is empty.

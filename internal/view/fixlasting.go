@@ -5,17 +5,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/known"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 
 // lastingSteps say what keeps a disk from filling again: mostly that concerns the owner that WHO names first.
-func (s Status) lastingSteps(r Disk) (steps []fix.Step) {
+func (s Status) lastingSteps(r Disk) (steps []finding.Step) {
 	add := func(command, text string) {
 		if text != "" {
-			steps = append(steps, fix.Step{Device: r.Device, Command: command, Text: "lasting: " + text, Risk: fix.Ask, Lasting: true})
+			steps = append(steps, finding.Step{Device: r.Device, Command: command, Text: "lasting: " + text, Risk: finding.Ask, Lasting: true})
 		}
 	}
 	named := s.Named(r)

@@ -1,14 +1,12 @@
 package view
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
@@ -38,18 +36,11 @@ type EvictedPod struct {
 	Had string `json:"had,omitempty"`
 }
 
-// Since adds what grew from a time on. Without a history the rest of the status is still of use.
-func (s Status) Since(ctx context.Context, peer api.Peer, stateDir string, from, now time.Time) Status {
+// WithGrowth adds what grew in a period of the history. holders are all of the node's.
+func (s Status) WithGrowth(h archive.History, holders []node.Holder, now time.Time) Status {
 	s.Grew = &Grew{}
 	whole := s
-	h, err := archive.Read(stateDir, from, now)
-	if err == nil {
-		whole.Holders, err = FetchHolders(ctx, peer)
-	}
-	if err != nil {
-		s.Grew.Problem = err.Error()
-		return s
-	}
+	whole.Holders = holders
 	for _, e := range h.Events {
 		if e.What == "evicted" {
 			s.Grew.Evicted = append(s.Grew.Evicted, EvictedPod{At: e.At, Pod: e.Pod, By: ActionOf(e).By, Had: explain.HeldBy(h.Events, e.UID)})

@@ -2,22 +2,16 @@ package view
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment/episode"
 	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
-	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
@@ -38,25 +32,6 @@ type Past struct {
 	Events []explain.Event `json:"events"`
 	// Problem says why some are missing; empty if none is.
 	Problem string `json:"problem,omitempty"`
-}
-
-// ReadPast returns what the running cleave knows and the events of the history. known is false if
-// there is neither.
-func ReadPast(ctx context.Context, peer api.Peer, stateDir string) (p Past, known bool) {
-	unanswered := peer.Ask(ctx, "ask what happened", http.MethodGet, api.PastPath, nil, &p)
-	h, unread := archive.Read(stateDir, time.Time{}, time.Now())
-	p.Events = append(p.Events, h.Events...)
-	switch {
-	case unanswered != nil && unread != nil:
-		p.Problem = "evictions by the kubelet and restarts are not known: " + unanswered.Error()
-		return p, false
-	case unanswered != nil:
-		p.Problem = "the newest evictions by the kubelet and restarts may be missing: " + unanswered.Error()
-	case errors.Is(unread, fs.ErrNotExist): // cleave has never run here
-	case unread != nil:
-		p.Problem = strings.TrimPrefix(p.Problem+"; earlier restarts are not known: "+unread.Error(), "; ")
-	}
-	return p, true
 }
 
 // LastAction is the last thing that was done about a full disk.
@@ -107,7 +82,7 @@ func ActionOf(e explain.Event) *LastAction {
 	case !strings.HasPrefix(e.Text, kubeletSaid):
 		return &LastAction{At: e.At, By: ByCleave, Pod: e.Pod, Text: "evicted " + e.Pod + " " + e.Text}
 	}
-	why := account.Brief(evictionOf(e, "", "").Rule)
+	why := account.Brief(EvictionOf(e, "", "").Rule)
 	return &LastAction{At: e.At, By: ByKubelet, Pod: e.Pod, Text: fmt.Sprintf("evicted %s (%s)", e.Pod, why)}
 }
 

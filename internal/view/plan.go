@@ -2,13 +2,9 @@ package view
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -16,32 +12,12 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Collected is a [plan.Collected] that can be printed.
 type Collected plan.Collected
-
-// FetchPlan asks what would be reclaimed.
-func FetchPlan(ctx context.Context, peer api.Peer) (all Plan, err error) {
-	err = peer.Ask(ctx, "ask what would be reclaimed", http.MethodGet, api.PlanPath, nil, &all)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return all, errors.New("cleave asks the runtime for the plan, and had no answer in time: `cleave doctor` checks both")
-	}
-	return all, err
-}
-
-// Collect has the running cleave collect garbage, or report what it would delete. It returns
-// [api.ErrNoCleave] if none answers on the socket.
-func Collect(ctx context.Context, socket string, r plan.CollectRequest) (done Collected, err error) {
-	err = api.Send(ctx, socket, http.MethodPost, api.CollectPath, r, &done)
-	if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrPermission) {
-		return done, fmt.Errorf("%w. `cleave prune` frees space without a running cleave or reclaim", api.Asked("collect garbage", socket, err))
-	}
-	return done, api.Asked("collect garbage", socket, err)
-}
 
 // Plan is a [plan.Plan] that can be printed.
 type Plan plan.Plan

@@ -1,11 +1,7 @@
 package view
 
 import (
-	"context"
-	"net/http"
 	"time"
-
-	"github.com/cleave-cri/cleave/internal/api"
 )
 
 // Pressure is the node's condition DiskPressure.
@@ -17,12 +13,6 @@ type Pressure struct {
 }
 
 func (p *Pressure) on() bool { return p != nil && p.Since != nil }
-
-// ReadPressure has the node's condition read for the next status. A status alone asks the API server nothing, since probes
-// ask for one all day.
-func ReadPressure(ctx context.Context, peer api.Peer) {
-	_ = peer.Ask(ctx, "ask for the node's condition", http.MethodGet, api.PressurePath, nil, new(*Pressure)) //nolint:errcheck // an older cleave can't, and the status reports other errors
-}
 
 // addPressure names a condition that no shortage explains.
 func (s Status) addPressure(out *Lines, now time.Time) {

@@ -1,17 +1,14 @@
 package view
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
@@ -27,13 +24,6 @@ type Request struct {
 	Suggestion peaks.Suggestion `json:"suggestion"`
 	// Growing says that its usage still rises.
 	Growing bool `json:"growing,omitempty"`
-}
-
-// FetchRequests asks the running cleave for workloads' requests. It returns [api.ErrNoCleave] if none
-// answers on the socket.
-func FetchRequests(ctx context.Context, socket string) (r Requests, err error) {
-	err = api.Ask(ctx, socket, http.MethodGet, api.RequestsPath, &r)
-	return r, api.Asked("ask what workloads request and use", socket, err)
 }
 
 // WriteText prints them for people.

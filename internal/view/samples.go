@@ -20,6 +20,6 @@ func (s Status) Samples(now time.Time) (out []history.Sample) {
 // Sample is one of them.
 func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 	out := f.Sample(s.Holders, now).ByName()
-	out.Thresholds = s.Assessment.Thresholds(f.Device.String(), s.reclaims())
+	out.Thresholds = s.Assessment.Thresholds(f.Device.String(), s.Reclaims())
 	return out
 }

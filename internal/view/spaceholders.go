@@ -1,12 +1,7 @@
 package view
 
 import (
-	"context"
-	"net/http"
-
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view/du"
 )
 
 // SearchRequest has the folders searched that the verdict names. On a disk that is not short nothing else does, since
@@ -14,15 +9,6 @@ import (
 type SearchRequest struct {
 	// Wait delays the answer by a few seconds at most, until the search has ended.
 	Wait bool `json:"wait,omitempty"`
-}
-
-// Searched returns the status after a search, if it needs one. An older cleave can't be asked for it.
-func (s Status) Searched(ctx context.Context, peer api.Peer, r SearchRequest) Status {
-	var after Status
-	if len(s.Searching) == 0 && len(s.Described()) == len(s.Short) || peer.Ask(ctx, "ask for a search", http.MethodPost, api.SearchPath, r, &after) != nil {
-		return s
-	}
-	return after
 }
 
 // FoldersRequest asks for the largest folders and files of a holder. It has no path: cleave
@@ -48,16 +34,4 @@ func PartName(p node.HeldPart) string {
 		return "other files"
 	}
 	return p.Class
-}
-
-// FetchHolders asks for all holders.
-func FetchHolders(ctx context.Context, peer api.Peer) (holders []node.Holder, err error) {
-	err = peer.Ask(ctx, "ask who uses the disks", http.MethodGet, api.HoldersPath, nil, &holders)
-	return holders, err
-}
-
-// FetchFolders has a holder searched.
-func FetchFolders(ctx context.Context, peer api.Peer, r FoldersRequest) (report du.Report, err error) {
-	err = peer.Ask(ctx, "ask for the largest folders", http.MethodPost, api.FoldersPath, r, &report)
-	return report, err
 }

@@ -2,10 +2,8 @@ package view
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,9 +11,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage"
@@ -88,7 +86,7 @@ type Status struct {
 	Kubelet *KubeletStatus `json:"kubelet,omitempty"`
 	// Assessment has the space and the inodes of each filesystem, the most urgent first.
 	Assessment assessment.Disks `json:"assessment,omitempty"`
-	// Pressure is nil unless [ReadPressure] was called a moment ago, and the kubelet has an API server.
+	// Pressure is nil unless [api.PressurePath] was asked a moment ago, and the kubelet has an API server.
 	Pressure *Pressure `json:"pressure,omitempty"`
 	// Short are those of Assessment that are short.
 	Short []Short `json:"short,omitempty"`
@@ -98,8 +96,8 @@ type Status struct {
 	Groups []Group `json:"groups,omitempty"`
 	// Searching are the devices on which the first search of what has no owner has not ended.
 	Searching []string `json:"searching,omitempty"`
-	node.VolumeFaults
-	// Failures are complete only if [ReadFailures] was called a moment ago.
+	assessment.VolumeFaults
+	// Failures are complete only if [api.FailuresPath] was asked a moment ago.
 	Failures
 	// NearLimits are the pods that are near one of their own limits, while the node's pods are watched.
 	NearLimits []podusage.NearLimit `json:"nearLimits,omitempty"`
@@ -114,7 +112,7 @@ type Status struct {
 	// PodSpecs are those of the holders, by UID, while the node's pods are watched.
 	PodSpecs map[string]fix.PodSpec `json:"podSpecs,omitempty"`
 	// Fix are the steps that make room; the control socket does not send them.
-	Fix []fix.Step `json:"fix,omitempty"`
+	Fix []finding.Step `json:"fix,omitempty"`
 	// Last is the last eviction or deletion for a full disk, nil if none is known.
 	Last *LastAction `json:"last,omitempty"`
 	// Grew is what grew, for `cleave status --since`; the control socket does not send it.
@@ -128,7 +126,7 @@ type Status struct {
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
 	plan        Plan
 	planProblem string
-	// pruneFlags are [FlaggedPeer.Flags].
+	// pruneFlags are those of [Status.WithPruneFlags].
 	pruneFlags []string
 }
 
@@ -432,12 +430,6 @@ func inodes(fs fsstats.Filesystem) string {
 	return fmt.Sprintf("inodes used %d of %d", used, *fs.InodesTotal)
 }
 
-// FetchStatus asks for the status.
-func FetchStatus(ctx context.Context, peer api.Peer) (status Status, err error) {
-	err = peer.Ask(ctx, "ask for the status", http.MethodGet, api.StatusPath, nil, &status)
-	return status, err
-}
-
 // Problems are the reasons why figures or decisions are incomplete.
 func (s Status) Problems(now time.Time) (out []string) {
 	switch runtime := runtimes.At(s.Runtime.Endpoint); {
@@ -453,7 +445,7 @@ func (s Status) Problems(now time.Time) (out []string) {
 		out = append(out, s.RuntimeLacks)
 	}
 	switch {
-	case s.partial():
+	case s.Partial():
 		out = append(out, "not everything is measured yet: the owners' figures are lower bounds")
 	case s.Runtime.Error != "" && strings.Contains(s.Problem, s.Runtime.Error): // the same cause
 	case s.MeasuredAt == nil:

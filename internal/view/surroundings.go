@@ -5,7 +5,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/known"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
@@ -92,17 +92,17 @@ func (s Surroundings) addDocker(out *Lines, r Disk) {
 }
 
 // dockerSteps are Docker's own commands, with its own figures.
-func (s Status) dockerSteps() []fix.Step {
+func (s Status) dockerSteps() []finding.Step {
 	u := s.Docker
 	if u == nil {
 		return nil
 	}
-	steps := []fix.Step{{Device: u.ImageDevice, Bytes: u.CacheBytes, Risk: fix.Lossy, Roughly: true, Command: "docker builder prune -af", Text: "Docker's build cache; the next builds take longer"}}
+	steps := []finding.Step{{Device: u.ImageDevice, Bytes: u.CacheBytes, Risk: finding.Lossy, Roughly: true, Command: "docker builder prune -af", Text: "Docker's build cache; the next builds take longer"}}
 	if strings.Contains(s.Runtime.Name, "docker") { // its images are the pods'
 		return steps
 	}
-	return append(steps, fix.Step{
-		Device: u.ImageDevice, Bytes: u.UnusedBytes, Risk: fix.Lossy, Roughly: true, Command: "docker image prune -af",
+	return append(steps, finding.Step{
+		Device: u.ImageDevice, Bytes: u.UnusedBytes, Risk: finding.Lossy, Roughly: true, Command: "docker image prune -af",
 		Text: termtext.Count(u.Unused, "unused image") + "; any that no registry has is lost",
 	})
 }

@@ -1,12 +1,9 @@
 package view
 
 import (
-	"context"
-	"sync"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
@@ -15,29 +12,7 @@ const (
 	shownHolders, shownCommands = 3, 3
 	// shownSteps is how many things that will be deleted are named.
 	shownSteps = 2
-	// planLimit bounds the question what would be deleted: the rest of the answer must not wait for
-	// it.
-	planLimit = 2 * time.Second
 )
-
-// Look asks for the status with its advice and, if a filesystem is short, for what cleave will delete.
-func Look(ctx context.Context, peer api.Peer) (Status, error) {
-	var both sync.WaitGroup
-	both.Go(func() { readLastEpisode(ctx, peer) })
-	Prepare(ctx, peer)
-	both.Wait()
-	s, err := FetchStatus(ctx, peer)
-	s = s.Searched(ctx, peer, SearchRequest{Wait: true})
-	if s.Direct == nil { // a command has found both while it measured
-		s = s.Surveyed(ctx, peer).withNearLimits(ctx, peer)
-	}
-	if s = s.WithFixFor(peer); err != nil || len(s.Short) == 0 || !s.reclaims() {
-		return s, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, planLimit)
-	defer cancel()
-	return s.WithPlan(FetchPlan(ctx, peer)), nil
-}
 
 // WithPlan adds what cleave will delete, or why that is not known.
 func (s Status) WithPlan(plan Plan, err error) Status {
@@ -62,8 +37,8 @@ func (s Status) Verdict(now time.Time) (out []string) {
 	return out
 }
 
-// reclaims says whether cleave deletes anything when a disk is short.
-func (s Status) reclaims() bool { return s.Reclaim != nil && s.Mode != string(config.ModeObserve) }
+// Reclaims says whether cleave deletes anything when a disk is short.
+func (s Status) Reclaims() bool { return s.Reclaim != nil && s.Mode != string(config.ModeObserve) }
 
 // addFindings says which filesystem is short, who uses it, what will be done and where to look
 // further; one line if none is even nearly full.
@@ -115,7 +90,7 @@ func (s Status) addEnough(out *Lines, now time.Time) {
 		verdict = "An image does not fit, though no known disk is below its threshold now."
 	} else if len(s.FullInMemory) > 0 {
 		verdict = "A pod's /dev/shm or memory volume is full, though no known disk is below its threshold."
-	} else if s.MeasuredAt == nil && s.partial() {
+	} else if s.MeasuredAt == nil && s.Partial() {
 		verdict = "Not all disks are known yet."
 	} else if len(s.Stuck) > 0 {
 		verdict = "None of the disks that respond is short."

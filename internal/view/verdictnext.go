@@ -53,7 +53,7 @@ func (s Status) next(short Disk, f FilesystemStatus) []string {
 	if len(f.Roles) > 0 && f.Roles[0].Further() {
 		return []string{"nothing is deleted and no pod is evicted for this disk"}
 	}
-	if !s.reclaims() {
+	if !s.Reclaims() {
 		return []string{s.kubeletNext(short, f)}
 	}
 	switch {

@@ -36,7 +36,7 @@ func (s Status) addHolders(out *Lines, short Disk, f FilesystemStatus, holders [
 
 // amountAndPlace is [describe] for a line of WHO. What is left to measure is no lower bound.
 func (s Status) amountAndPlace(short Disk, f FilesystemStatus, h node.Holder) string {
-	h.AtLeast = h.AtLeast && (h.Name != node.HolderNone || !s.partial())
+	h.AtLeast = h.AtLeast && (h.Name != node.HolderNone || !s.Partial())
 	if len(s.GroupOf(h).Pods) > 0 && len(h.Parts) > 0 {
 		return describe(short, node.Holder{Bytes: h.Bytes, Inodes: h.Inodes, AtLeast: h.AtLeast}) + " in " + places(h.Parts[0])
 	}
@@ -97,7 +97,7 @@ func (s Status) mark(h node.Holder) string {
 		return ", " + known.Data{Keep: true}.Mark()
 	case h.Name == brokenPulls:
 		return ", downloads and layers of unfinished images"
-	case h.Name == node.HolderNone && slices.Contains(s.Searching, h.Device) && !s.partial():
+	case h.Name == node.HolderNone && slices.Contains(s.Searching, h.Device) && !s.Partial():
 		return ", still being searched: ask again to see what it is"
 	}
 	return ""

@@ -3,12 +3,12 @@ package view
 import (
 	"fmt"
 
-	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
-	"github.com/cleave-cri/cleave/internal/node"
 )
 
-func memoryName(v node.MemoryVolume) string {
+func memoryName(v assessment.MemoryVolume) string {
 	if v.Volume == "" {
 		return "/dev/shm of " + termtext.Name(v.Pod)
 	}
@@ -37,17 +37,17 @@ func (s Status) addVolumeFaults(out *Lines) {
 }
 
 // volumeSteps say what to do about the first few of them. No command on the node mends them.
-func (s Status) volumeSteps() (steps []fix.Step) {
+func (s Status) volumeSteps() (steps []finding.Step) {
 	for _, v := range s.FullInMemory[:min(len(s.FullInMemory), shown)] {
 		remedy := "mount an emptyDir with `medium: Memory` and a larger sizeLimit at /dev/shm"
 		if v.Volume != "" {
 			remedy = "raise the sizeLimit of its emptyDir " + termtext.Name(v.Volume) + ", which has `medium: Memory`"
 		}
-		steps = append(steps, fix.Step{Risk: fix.Ask, Text: "ask the owner of " + termtext.Name(v.Pod) + " to " + remedy + "; it counts toward the pod's memory limit"})
+		steps = append(steps, finding.Step{Risk: finding.Ask, Text: "ask the owner of " + termtext.Name(v.Pod) + " to " + remedy + "; it counts toward the pod's memory limit"})
 	}
 	for _, v := range s.Unmounted[:min(len(s.Unmounted), shown)] {
-		steps = append(steps, fix.Step{
-			Device: v.Device, Bytes: int64(v.Bytes), Risk: fix.Ask,
+		steps = append(steps, finding.Step{
+			Device: v.Device, Bytes: int64(v.Bytes), Risk: finding.Ask,
 			Text: "ask the owner of " + termtext.Name(v.Name) + " to back up its data before the pod is deleted or the volume is mounted: this may be the only copy",
 		})
 	}

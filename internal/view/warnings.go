@@ -124,7 +124,7 @@ func (s Status) Unwatched() (names []string) {
 // LayersUnguarded says that a pod can fill the disk of writable layers, and neither the kubelet nor
 // cleave evicts it.
 func (s Status) LayersUnguarded() bool {
-	if !s.Kubelet.found() || s.PID == 0 || s.reclaims() && !s.Reclaim.ReportsOnly {
+	if !s.Kubelet.found() || s.PID == 0 || s.Reclaims() && !s.Reclaim.ReportsOnly {
 		return false
 	}
 	f, known := s.withRole(fsstats.ContainerFS)

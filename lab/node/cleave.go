@@ -15,6 +15,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -196,13 +197,13 @@ func (c *Cleave) answers(ctx context.Context, pid int) bool {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "unix", c.cfg.Listen.Endpoint.Path())
 		return err == nil && conn.Close() == nil
 	}
-	s, err := view.FetchStatus(ctx, api.Socket(c.cfg.Control.Endpoint.Path()))
+	s, err := ask.FetchStatus(ctx, api.Socket(c.cfg.Control.Endpoint.Path()))
 	return err == nil && s.PID == pid
 }
 
 // Status asks the control socket for the status.
 func (c *Cleave) Status(ctx context.Context) (view.Status, error) {
-	return view.FetchStatus(ctx, api.Socket(c.cfg.Control.Endpoint.Path()))
+	return ask.FetchStatus(ctx, api.Socket(c.cfg.Control.Endpoint.Path()))
 }
 
 // Metrics are its metrics for Prometheus.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -177,7 +177,7 @@ func leadsTo(t *testing.T, want string) {
 func past(t *testing.T, want ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%q are connected past cleave", want), func() error {
-		s, err := view.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
+		s, err := ask.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
 		if err != nil || s.InPlaceOf == nil {
 			return fmt.Errorf("the status has %v: %w", s.InPlaceOf, err)
 		}

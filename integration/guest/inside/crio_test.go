@@ -16,8 +16,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/crio"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/du"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/kube"
@@ -263,7 +263,7 @@ func (c crioNode) node(ctx context.Context) (*corev1.Node, error) {
 
 // status is cleave's own status for mode crio.
 func (c crioNode) status(ctx context.Context) (crio.ModeStatus, error) {
-	s, err := view.FetchStatus(ctx, api.Socket(config.Default().Control.Endpoint.Path()))
+	s, err := ask.FetchStatus(ctx, api.Socket(config.Default().Control.Endpoint.Path()))
 	if err != nil {
 		return crio.ModeStatus{}, err
 	}
@@ -343,7 +343,7 @@ func condition(node *corev1.Node, kind corev1.NodeConditionType, want corev1.Con
 // summary is the kubelet's summary.
 func summary(ctx context.Context) (*stats.Summary, error) {
 	var s stats.Summary
-	if err := ask(ctx, http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &s); err != nil {
+	if err := askKubelet(ctx, http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &s); err != nil {
 		return nil, err
 	}
 	return &s, nil

@@ -23,8 +23,8 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/du"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/pod"
@@ -316,7 +316,7 @@ func testDisks(t *testing.T, p crictlPod) {
 		}
 	}
 	eventually(t, "cleave's status", func() error {
-		s, err := view.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
+		s, err := ask.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
 		if err == nil && (s.Layout != fsstats.LayoutSeparate || s.Problem != "" || s.Runtime.Error != "" || s.Snapshotter == nil || len(s.Snapshotter.Problems) > 0) {
 			err = fmt.Errorf("layout %s, problem %q, runtime %+v, snapshotter %+v", s.Layout, s.Problem, s.Runtime, s.Snapshotter)
 		}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 )
 
@@ -31,8 +30,8 @@ var (
 	errExists   = errors.New("there already")
 )
 
-// ask calls the API server or the kubelet and decodes the response into answer, unless that is nil.
-func ask(ctx context.Context, method, url string, send, answer any) error {
+// askKubelet calls the API server or the kubelet and decodes the response into answer, unless that is nil.
+func askKubelet(ctx context.Context, method, url string, send, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	var body io.Reader
@@ -88,7 +87,7 @@ func TestKubelet(t *testing.T) {
 	}
 	waitForImages(t, cleaveSocket)
 	eventually(t, "the node is registered", func() error {
-		return ask(t.Context(), http.MethodGet, guestnode.APIServerURL+"/api/v1/nodes/"+guestnode.NodeName, nil, nil)
+		return askKubelet(t.Context(), http.MethodGet, guestnode.APIServerURL+"/api/v1/nodes/"+guestnode.NodeName, nil, nil)
 	})
 	const pods = guestnode.APIServerURL + "/api/v1/namespaces/default/pods"
 	pod := object{
@@ -105,7 +104,7 @@ func TestKubelet(t *testing.T) {
 	}
 	// A new API server creates the namespace a moment after it first answers.
 	eventually(t, "the API server takes a pod", func() error {
-		if err := ask(t.Context(), http.MethodPost, pods, pod, nil); !errors.Is(err, errExists) {
+		if err := askKubelet(t.Context(), http.MethodPost, pods, pod, nil); !errors.Is(err, errExists) {
 			return err
 		}
 		return nil
@@ -118,7 +117,7 @@ func TestKubelet(t *testing.T) {
 				ContainerStatuses []struct{ ContainerID string }
 			}
 		}
-		if err := ask(t.Context(), http.MethodGet, pods+"/course", nil, &pod); err != nil {
+		if err := askKubelet(t.Context(), http.MethodGet, pods+"/course", nil, &pod); err != nil {
 			return err
 		}
 		if pod.Status.Phase != "Running" || len(pod.Status.ContainerStatuses) != 1 {
@@ -146,7 +145,7 @@ func TestKubelet(t *testing.T) {
 				Containers []struct{ Rootfs filesystem }
 			}
 		}
-		if err := ask(t.Context(), http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &summary); err != nil {
+		if err := askKubelet(t.Context(), http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &summary); err != nil {
 			return err
 		}
 		for _, p := range summary.Pods {
@@ -162,18 +161,18 @@ func TestKubelet(t *testing.T) {
 		return fmt.Errorf("it has %+v", summary)
 	})
 	eventually(t, "the container's layer has its limit", func() error {
-		s, err := view.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
+		s, err := ask.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
 		if err == nil && (s.Limits == nil || s.Limits.Limited != 1 || s.Limits.Problem != "") {
 			err = fmt.Errorf("it is %+v", s.Limits)
 		}
 		return err
 	})
 	crictlPod{container: container}.isHeld(t)
-	if err := ask(t.Context(), http.MethodDelete, pods+"/course", nil, nil); err != nil {
+	if err := askKubelet(t.Context(), http.MethodDelete, pods+"/course", nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the pod goes away", func() error {
-		switch err := ask(t.Context(), http.MethodGet, pods+"/course", nil, nil); {
+		switch err := askKubelet(t.Context(), http.MethodGet, pods+"/course", nil, nil); {
 		case errors.Is(err, errNotFound):
 			return nil
 		case err != nil:

@@ -16,8 +16,8 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/quota"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/du"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/snapshot/split"
@@ -137,7 +137,7 @@ func TestQuotaNode(t *testing.T) {
 	})
 	t.Run("cleave's status counts both", func(t *testing.T) {
 		eventually(t, "the status", func() error {
-			s, err := view.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
+			s, err := ask.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
 			if err == nil && (s.Limits == nil || s.Limits.Limited != 2 || s.Limits.Without != 0 || s.Limits.Problem != "") {
 				err = fmt.Errorf("it is %+v", s.Limits)
 			}

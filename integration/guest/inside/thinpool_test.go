@@ -10,8 +10,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
 
@@ -64,7 +64,7 @@ func TestThinPool(t *testing.T) {
 	onDisk := number(t, strings.Fields(run(t, "du", "-sB1", "/var/lib/containerd/io.containerd.snapshotter.v1.overlayfs"))[0])
 	t.Log(run(t, "sh", "-c", "cleave status; cleave images"))
 	eventually(t, "the status", func() error {
-		s, err := view.Look(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
+		s, err := ask.Look(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
 		if err != nil {
 			return err
 		}

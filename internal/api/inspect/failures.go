@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc/logged"
 	"github.com/cleave-cri/cleave/internal/node/kernellimits"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -17,7 +18,7 @@ const failuresLimit = 3 * time.Second
 
 // openFailures wires the search for what fails for lack of space.
 func (in *Inspector) openFailures(lasting bool) {
-	in.limits = &recent[[]kernellimits.Limit]{limit: failuresLimit, log: in.log, lasting: lasting, read: func(ctx context.Context) []kernellimits.Limit {
+	in.limits = &recent[[]enospc.Limit]{limit: failuresLimit, log: in.log, lasting: lasting, read: func(ctx context.Context) []enospc.Limit {
 		return kernellimits.Find(ctx, in.node.State().NameOfProcess)
 	}}
 	in.causes = &recent[logged.Causes]{limit: failuresLimit, log: in.log, lasting: lasting, read: func(ctx context.Context) logged.Causes {

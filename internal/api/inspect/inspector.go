@@ -14,6 +14,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc/logged"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage/meter"
 	"github.com/cleave-cri/cleave/internal/daemon/reclaiming"
@@ -24,7 +25,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/garbage/survey"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/balance"
-	"github.com/cleave-cri/cleave/internal/node/kernellimits"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
 	imagestore "github.com/cleave-cri/cleave/internal/node/store"
@@ -97,7 +97,7 @@ type Inspector struct {
 	balances balance.Cache
 	pressure pressureCache
 	around   *recent[view.Surroundings]
-	limits   *recent[[]kernellimits.Limit]
+	limits   *recent[[]enospc.Limit]
 	causes   *recent[logged.Causes]
 	volumes  node.VolumeChecker
 	prunable survey.Cache

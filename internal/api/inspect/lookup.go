@@ -9,9 +9,9 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/pace"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 )
 
@@ -50,7 +50,7 @@ func surveyed(ctx context.Context, cfg config.Config, fixedRuntime bool) *node.S
 func PodNames(ctx context.Context, cfg config.Config, fixedRuntime bool) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if s, err := view.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path())); err == nil {
+	if s, err := ask.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path())); err == nil {
 		for _, p := range s.Pods {
 			names = append(names, p.Namespace+"/"+p.Name)
 		}

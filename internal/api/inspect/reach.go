@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats/pace"
 	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -92,7 +93,7 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (api.Peer, err
 	}
 	routes := l.routes()
 	if l.daemon = daemon; daemon != nil {
-		routes["GET "+api.PlanPath] = api.Without(func(ctx context.Context) (any, error) { return view.FetchPlan(ctx, socket) })
+		routes["GET "+api.PlanPath] = api.Without(func(ctx context.Context) (any, error) { return ask.FetchPlan(ctx, socket) })
 	}
 	return routes, nil
 }
@@ -104,7 +105,7 @@ func awaitingRuntime(ctx context.Context, daemon api.Socket) *view.Status {
 	if usage, err := node.FetchUsage(ctx, string(daemon)); err != nil || len(usage.Owners) > 0 {
 		return nil
 	}
-	s, err := view.FetchStatus(ctx, daemon)
+	s, err := ask.FetchStatus(ctx, daemon)
 	if err != nil || s.Runtime.Error == "" || s.MeasuredAt != nil {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/balance"
@@ -45,7 +46,7 @@ func TestAMissingFactAddsNoPodToFix(t *testing.T) {
 		"the runtime":            {ofStatus: func(s *view.Status) { s.Prunable, s.Runtime.Error = &fix.Prunable{}, "no answer" }},
 		"all specifications":     {ofStatus: func(s *view.Status) { s.PodSpecs = nil }},
 		"one specification":      {ofStatus: func(s *view.Status) { delete(s.PodSpecs, "uid-web") }},
-		"the mounts of claims":   {ofStatus: func(s *view.Status) { s.VolumeFaults = node.VolumeFaults{Unchecked: true} }},
+		"the mounts of claims":   {ofStatus: func(s *view.Status) { s.VolumeFaults = assessment.VolumeFaults{Unchecked: true} }},
 		"the size of the device": {ofStatus: eachDisk(func(f *view.FilesystemStatus) { f.Balance = nil })},
 	}
 	advised := 0
@@ -59,7 +60,7 @@ func TestAMissingFactAddsNoPodToFix(t *testing.T) {
 				withhold.ofState(&state)
 			}
 			s := n.inspector(0).statusOf(&state)
-			s.Prunable = &fix.Prunable{Prunes: []fix.Prune{{Device: layers.Device.String(), Risk: fix.Safe, Amount: fix.Amount{Bytes: garbage}}}}
+			s.Prunable = &fix.Prunable{Prunes: []fix.Prune{{Device: layers.Device.String(), Risk: finding.Safe, Amount: fix.Amount{Bytes: garbage}}}}
 			s.PodSpecs = map[string]fix.PodSpec{"uid-web": {}, "uid-db": {}, "uid-cache": {}, "uid-build": {}}
 			eachDisk(func(f *view.FilesystemStatus) {
 				f.Balance = &balance.Balance{Spare: &balance.Spare{InDeviceBytes: spare}}
@@ -68,13 +69,13 @@ func TestAMissingFactAddsNoPodToFix(t *testing.T) {
 				s.PodSpecs["uid-web"] = fix.PodSpec{Stays: "it is a static pod"}
 			}
 			if unmounted {
-				s.Unmounted = []node.UnmountedVolume{{Owner: "shop/db"}}
+				s.Unmounted = []assessment.UnmountedVolume{{Owner: "shop/db"}}
 			}
 			if withhold.ofStatus != nil {
 				withhold.ofStatus(&s)
 			}
 			for _, step := range s.WithFix().Fix {
-				if step.Risk == fix.Disruptive {
+				if step.Risk == finding.Disruptive {
 					commands = append(commands, step.Command)
 				}
 			}

@@ -5,20 +5,20 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
-	"github.com/cleave-cri/cleave/internal/node/kernellimits"
 )
 
 // Raise doubles a limit of the kernel.
-func Raise(l kernellimits.Limit) Step {
-	return Step{
-		Command: "sysctl -w " + shell.Quote(fmt.Sprintf("%s=%d", l.Sysctl, 2*max(l.Max, l.Used))), Risk: Safe,
+func Raise(l enospc.Limit) finding.Step {
+	return finding.Step{
+		Command: "sysctl -w " + shell.Quote(fmt.Sprintf("%s=%d", l.Sysctl, 2*max(l.Max, l.Used))), Risk: finding.Safe,
 		Text: "doubles the limit until the next boot; a file in /etc/sysctl.d keeps it",
 	}
 }
 
 // ForFailures has one step for each resource that has run out. A pull has those of its disk.
-func ForFailures(pods []enospc.Failure, limits []kernellimits.Limit) (steps []Step) {
+func ForFailures(pods []enospc.Failure, limits []enospc.Limit) (steps []finding.Step) {
 	done := map[enospc.Resource]bool{}
 	for _, l := range limits {
 		steps, done[l.Resource] = append(steps, Raise(l)), true
@@ -31,8 +31,8 @@ func ForFailures(pods []enospc.Failure, limits []kernellimits.Limit) (steps []St
 	return slices.Compact(steps)
 }
 
-func forFailure(p enospc.Failure) Step {
-	s, pod := Step{Risk: Ask, Text: "shows the limit: raise it with `sysctl -w`, and in /etc/sysctl.d"}, shell.Quote(p.Pod)+" -n "+shell.Quote(p.Namespace)
+func forFailure(p enospc.Failure) finding.Step {
+	s, pod := finding.Step{Risk: finding.Ask, Text: "shows the limit: raise it with `sysctl -w`, and in /etc/sysctl.d"}, shell.Quote(p.Pod)+" -n "+shell.Quote(p.Namespace)
 	switch p.Lacks {
 	case enospc.Watches:
 		s.Command = "sysctl fs.inotify.max_user_watches"

@@ -4,27 +4,29 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 )
 
 func TestRank(t *testing.T) {
 	t.Parallel()
-	step := func(command string, risk Risk, bytes int64) Step {
-		return Step{Command: command, Risk: risk, Bytes: bytes}
+	step := func(command string, risk finding.Risk, bytes int64) finding.Step {
+		return finding.Step{Command: command, Risk: risk, Bytes: bytes}
 	}
 	for _, tc := range []struct {
 		name     string
 		notShort bool
-		steps    []Step
+		steps    []finding.Step
 		want     string
 	}{
-		{"what is safe is enough", false, []Step{step("prune", Safe, 100), step("logs", Lossy, 90), step("pod", Disruptive, 500), step("ask", Ask, 200)}, "prune"},
-		{"it is not enough", false, []Step{step("prune", Safe, 99), step("pod", Disruptive, 500), step("ask", Ask, 200)}, "prune pod"},
-		{"old logs gain more", false, []Step{step("prune", Safe, 100), step("logs", Lossy, 400)}, "prune logs"},
-		{"no pod for a disk that is not short", true, []Step{step("pod", Disruptive, 500), step("ask", Ask, 200)}, "ask"},
-		{"one pod, one question", false, []Step{step("a", Disruptive, 30), step("b", Disruptive, 40), step("c", Ask, 50), step("d", Ask, 60)}, "b d"},
-		{"a trivial gain", false, []Step{step("prune", Safe, 10), {Command: "offer", Risk: Lossy, Bytes: 15, shared: Amount{Bytes: 10}}}, ""},
-		{"the smallest makes way", false, []Step{step("a", Safe, 20), step("b", Lossy, 15), step("c", Lossy, 30), step("ask", Ask, 800)}, "a c ask"},
-		{"another disk", false, []Step{{Device: "8:2", Command: "prune", Risk: Safe, Bytes: 500}}, ""},
+		{"what is safe is enough", false, []finding.Step{step("prune", finding.Safe, 100), step("logs", finding.Lossy, 90), step("pod", finding.Disruptive, 500), step("ask", finding.Ask, 200)}, "prune"},
+		{"it is not enough", false, []finding.Step{step("prune", finding.Safe, 99), step("pod", finding.Disruptive, 500), step("ask", finding.Ask, 200)}, "prune pod"},
+		{"old logs gain more", false, []finding.Step{step("prune", finding.Safe, 100), step("logs", finding.Lossy, 400)}, "prune logs"},
+		{"no pod for a disk that is not short", true, []finding.Step{step("pod", finding.Disruptive, 500), step("ask", finding.Ask, 200)}, "ask"},
+		{"one pod, one question", false, []finding.Step{step("a", finding.Disruptive, 30), step("b", finding.Disruptive, 40), step("c", finding.Ask, 50), step("d", finding.Ask, 60)}, "b d"},
+		{"a trivial gain", false, []finding.Step{step("prune", finding.Safe, 10), {Command: "offer", Risk: finding.Lossy, Bytes: 15, SharedBytes: 10}}, ""},
+		{"the smallest makes way", false, []finding.Step{step("a", finding.Safe, 20), step("b", finding.Lossy, 15), step("c", finding.Lossy, 30), step("ask", finding.Ask, 800)}, "a c ask"},
+		{"another disk", false, []finding.Step{{Device: "8:2", Command: "prune", Risk: finding.Safe, Bytes: 500}}, ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

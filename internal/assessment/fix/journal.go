@@ -3,6 +3,7 @@ package fix
 import (
 	"fmt"
 
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
@@ -32,7 +33,7 @@ func Vacuum(archived []int64) (j Journal) {
 	return j
 }
 
-func (j Journal) step() Step {
+func (j Journal) step() finding.Step {
 	command, limit := fmt.Sprintf("journalctl --vacuum-size=%dM", j.KeepBytes>>20), "SystemMaxUse"
 	if j.Folder != "" {
 		command += " --directory=" + shell.Quote(j.Folder)
@@ -40,8 +41,8 @@ func (j Journal) step() Step {
 	if j.Volatile {
 		limit = "RuntimeMaxUse"
 	}
-	return Step{
-		Device: j.Device, Command: command, Bytes: j.Bytes, Inodes: j.Inodes, Risk: Lossy,
+	return finding.Step{
+		Device: j.Device, Command: command, Bytes: j.Bytes, Inodes: j.Inodes, Risk: finding.Lossy,
 		Text: termtext.Count(j.Inodes, "archived journal") + "; older entries are lost. " + limit + " in journald.conf keeps it small",
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -21,7 +22,7 @@ type Node struct {
 	PruneFlags []string
 	// Pods are the known ones among the holders, by UID.
 	Pods      map[string]PodSpec
-	Unmounted []node.UnmountedVolume
+	Unmounted []assessment.UnmountedVolume
 	// NoRuntime says that the machine has none, RuntimeDown that it does not answer, and StoreHidden that it shows
 	// cleave too little to judge its images.
 	NoRuntime, RuntimeDown, StoreHidden bool
@@ -40,11 +41,11 @@ type Target struct {
 	// Missing says which fact about it is not known; empty if all are.
 	Missing string
 	// Others are the steps that neither delete garbage nor concern a holder.
-	Others []Step
+	Others []finding.Step
 	// Lasting are those that keep it from filling again.
-	Lasting []Step
+	Lasting []finding.Step
 	// Question says what to do about a holder.
-	Question func(Disk, node.Holder) Step
+	Question func(Disk, node.Holder) finding.Step
 }
 
 // needy are the targets that get advice. DiskPressure outlasts a shortage and ends by itself, and a disk that fills may stop
@@ -54,7 +55,7 @@ func (n Node) needy() []Target {
 }
 
 // Steps are the lines of FIX that make room.
-func (n Node) Steps() (out []Step) {
+func (n Node) Steps() (out []finding.Step) {
 	targets := n.needy()
 	for _, t := range targets {
 		d := Disk{Device: t.Device, Inodes: t.Inodes, Available: clamp.Int64(t.Available), Capacity: clamp.Int64(t.Capacity), Enough: t.Enough(), Short: t.Short()}
@@ -69,7 +70,7 @@ func (n Node) Steps() (out []Step) {
 		}
 		for _, step := range d.Rank(n.candidates(t, d)) {
 			// A disk may lack both space and inodes.
-			if !slices.ContainsFunc(out, func(other Step) bool { return other.Device == step.Device && other.Command == step.Command }) {
+			if !slices.ContainsFunc(out, func(other finding.Step) bool { return other.Device == step.Device && other.Command == step.Command }) {
 				out = append(out, step)
 			}
 		}
@@ -81,10 +82,10 @@ func (n Node) Steps() (out []Step) {
 }
 
 // Lasting are its last lines.
-func (n Node) Lasting() (out []Step) {
+func (n Node) Lasting() (out []finding.Step) {
 	for _, t := range n.needy() {
 		for _, step := range t.Lasting {
-			if !slices.ContainsFunc(out, func(other Step) bool { return other.Text == step.Text }) {
+			if !slices.ContainsFunc(out, func(other finding.Step) bool { return other.Text == step.Text }) {
 				out = append(out, step)
 			}
 		}
@@ -93,7 +94,7 @@ func (n Node) Lasting() (out []Step) {
 }
 
 // candidates are all that could be done for a disk; [Disk.Rank] picks from them.
-func (n Node) candidates(t Target, d Disk) []Step {
+func (n Node) candidates(t Target, d Disk) []finding.Step {
 	steps := slices.Concat(n.Prunable.Steps(d, n.PruneFlags), t.Others)
 	deletions := n.deletions(t, d, steps)
 	for i, h := range t.Holders {
@@ -111,8 +112,8 @@ func (n Node) candidates(t Target, d Disk) []Step {
 }
 
 // withUnknown says what a survey has not found out: a prune may free more than the steps say.
-func (n Node) withUnknown(steps []Step, targets []Target) []Step {
-	look := Step{Device: targets[0].Device, Command: PruneCommand(n.PruneFlags), Risk: Ask}
+func (n Node) withUnknown(steps []finding.Step, targets []Target) []finding.Step {
+	look := finding.Step{Device: targets[0].Device, Command: PruneCommand(n.PruneFlags), Risk: finding.Ask}
 	switch p, images := n.Prunable, slices.IndexFunc(targets, func(t Target) bool { return t.HasImages }); {
 	case p == nil:
 		look.Text = "shows what can be deleted, and asks; how much is still unknown"
@@ -121,10 +122,10 @@ func (n Node) withUnknown(steps []Step, targets []Target) []Step {
 	case n.StoreHidden:
 		look.Device, look.Command = targets[images].Device, "cleave images"
 		look.Text = "shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again"
-	case !slices.ContainsFunc(steps, func(s Step) bool { return s.Risk != Ask }):
+	case !slices.ContainsFunc(steps, func(s finding.Step) bool { return s.Risk != finding.Ask }):
 		look.Text = "shows what can be deleted, and asks; how much is unknown: " + n.whyUnknown()
 	default:
-		return append(steps, Step{Device: look.Device, Risk: Ask, Text: "whether more can be deleted is unknown: " + n.whyUnknown()})
+		return append(steps, finding.Step{Device: look.Device, Risk: finding.Ask, Text: "whether more can be deleted is unknown: " + n.whyUnknown()})
 	}
 	return slices.Insert(steps, 0, look)
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
@@ -58,11 +60,11 @@ func ownerOf(p *kube.Pod) (owner string) {
 
 // deletions are the steps that delete a pod for a disk, by UID. There are none while a fact is missing that might spare it.
 // A pod with less than 5 % of the disk, or half of what the largest holder has, is a bystander.
-func (n Node) deletions(t Target, d Disk, others []Step) map[string]Step {
+func (n Node) deletions(t Target, d Disk, others []finding.Step) map[string]finding.Step {
 	if !t.Short() || t.Missing != "" || n.RuntimeDown || n.Prunable.mayBeEnough(d, others) || len(t.Holders) == 0 {
 		return nil
 	}
-	steps, least := map[string]Step{}, max(t.Pick(t.Holders[0].Bytes, t.Holders[0].Inodes)/2, t.Capacity/20)
+	steps, least := map[string]finding.Step{}, max(t.Pick(t.Holders[0].Bytes, t.Holders[0].Inodes)/2, t.Capacity/20)
 	for _, h := range t.Holders {
 		if h.UID == "" || t.Pick(h.Bytes, h.Inodes) < least {
 			continue
@@ -72,7 +74,7 @@ func (n Node) deletions(t Target, d Disk, others []Step) map[string]Step {
 			return nil // it may be the better one
 		}
 		// It may have the only copy of the data of a claim that was never mounted.
-		onlyCopy := slices.ContainsFunc(n.Unmounted, func(v node.UnmountedVolume) bool { return v.Owner == h.Namespace+"/"+h.Name })
+		onlyCopy := slices.ContainsFunc(n.Unmounted, func(v assessment.UnmountedVolume) bool { return v.Owner == h.Namespace+"/"+h.Name })
 		if step := n.deletion(h, spec); spec.Stays == "" && !onlyCopy && d.gain(step) >= clamp.Int64(least) {
 			steps[h.UID] = step
 		}
@@ -80,8 +82,8 @@ func (n Node) deletions(t Target, d Disk, others []Step) map[string]Step {
 	return steps
 }
 
-func (n Node) deletion(h node.Holder, spec PodSpec) Step {
-	step := Step{Device: h.Device, Command: "kubectl delete pod " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace), Risk: Disruptive}
+func (n Node) deletion(h node.Holder, spec PodSpec) finding.Step {
+	step := finding.Step{Device: h.Device, Command: "kubectl delete pod " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace), Risk: finding.Disruptive}
 	own := []string{node.ClassContainers, node.ClassDead, node.ClassSandboxes, node.ClassLogs, node.ClassOpen, node.ClassImageVolumes}
 	for _, p := range h.Parts {
 		if slices.Contains(own, p.Class) || p.Class == node.ClassVolumes && slices.Contains(spec.EmptyDirs, p.Name) {

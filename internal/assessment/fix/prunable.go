@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 )
 
@@ -45,10 +46,10 @@ type Prune struct {
 	Device  string   `json:"device"`
 	Include []string `json:"include,omitempty"`
 	// Disk is the value of --disk, if the command would otherwise delete for another disk too.
-	Disk  string `json:"disk,omitempty"`
-	What  string `json:"what"`
-	Price string `json:"price,omitempty"`
-	Risk  Risk   `json:"risk"`
+	Disk  string       `json:"disk,omitempty"`
+	What  string       `json:"what"`
+	Price string       `json:"price,omitempty"`
+	Risk  finding.Risk `json:"risk"`
 	Amount
 }
 
@@ -63,14 +64,14 @@ func (p *Prunable) Of(device, kind string) Sum {
 }
 
 // mayBeEnough says that the missing answers might spare a pod, together with the steps that end none. p may be nil.
-func (p *Prunable) mayBeEnough(d Disk, steps []Step) bool {
+func (p *Prunable) mayBeEnough(d Disk, steps []finding.Step) bool {
 	if p == nil || len(p.Problems) == 0 {
 		return p == nil
 	}
 	unsure, bounded := p.Unsure[d.Device]
 	most := d.Available + d.Of(unsure)
 	for _, s := range steps {
-		if s.Device == d.Device && s.Risk != Ask {
+		if s.Device == d.Device && s.Risk != finding.Ask {
 			most += d.gain(s)
 		}
 	}
@@ -83,27 +84,28 @@ func PruneCommand(flags []string, args ...string) string {
 }
 
 // Steps are the commands that delete garbage from a disk. flags are as for [PruneCommand]. p may be nil.
-func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
+func (p *Prunable) Steps(d Disk, flags []string) (out []finding.Step) {
 	if p == nil {
 		return nil
 	}
 	var plain Amount
 	var plainCommand string
 	for _, one := range p.Prunes {
-		if p.Of(one.Device, "old-containers").What != "" && one.Risk == Safe { // an older daemon names no loss
-			one.Risk, one.Price = Lossy, LostLogs
+		if p.Of(one.Device, "old-containers").What != "" && one.Risk == finding.Safe { // an older daemon names no loss
+			one.Risk, one.Price = finding.Lossy, LostLogs
 		}
 		flags := flags
 		if one.Disk != "" {
 			flags = slices.Concat([]string{"--disk", shell.Quote(one.Disk)}, flags)
 		}
-		s := Step{Device: one.Device, Command: PruneCommand(flags, "--yes"), Bytes: one.Bytes, Inodes: one.Inodes, Text: one.What, Risk: one.Risk, shared: plain}
+		s := finding.Step{Device: one.Device, Command: PruneCommand(flags, "--yes"), Bytes: one.Bytes, Inodes: one.Inodes, Text: one.What, Risk: one.Risk}
+		s.SharedBytes, s.SharedInodes = plain.Bytes, plain.Inodes
 		switch include := "--include " + strings.Join(one.Include, ","); {
 		case one.Device != d.Device, slices.Contains(one.Include, uncheckedImages): // an older daemon offers those
 			continue
 		case len(one.Include) == 0:
 			plain, plainCommand, s.Text = one.Amount, s.Command, strings.TrimSuffix(one.What+"; "+one.Price, "; ")
-		case one.Risk == Ask:
+		case one.Risk == finding.Ask:
 			s.Command, s.Text = PruneCommand(flags, "--dry-run", include), "lists "+d.Format(one.Amount)+": "+one.What+"; ask their owners whether they are still needed"
 		default:
 			s.Command, s.Text = PruneCommand(flags, "--yes", include), one.What+"; "+one.Price
@@ -117,7 +119,9 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 	unchecked := p.Of(d.Device, uncheckedImages)
 	possible := d.Of(plain.Plus(unchecked.Amount))
 	if d.Of(unchecked.Amount) > 0 && d.Available+possible >= d.Enough {
-		return slices.DeleteFunc(out, func(s Step) bool { return s.Risk == Lossy && s.Command != plainCommand && d.gain(s) <= possible })
+		return slices.DeleteFunc(out, func(s finding.Step) bool {
+			return s.Risk == finding.Lossy && s.Command != plainCommand && d.gain(s) <= possible
+		})
 	}
 	return out
 }

@@ -3,6 +3,7 @@ package survey
 import (
 	"slices"
 
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/reclaim"
@@ -19,7 +20,7 @@ func sumUp(whole *prune.Plan) *fix.Prunable {
 			}
 		}
 		plan := whole.For(device)
-		add := func(o prune.Offer, all prune.Items, risk fix.Risk) {
+		add := func(o prune.Offer, all prune.Items, risk finding.Risk) {
 			if o.Items.Frees(device) == (prune.Amount{}) {
 				return
 			}
@@ -38,17 +39,17 @@ func sumUp(whole *prune.Plan) *fix.Prunable {
 				if count(whole, o.Include) > len(all) {
 					p.Disk = d.Folder()
 				}
-				if risk == fix.Safe && all.LosesData() {
-					p.Risk = fix.Lossy
+				if risk == finding.Safe && all.LosesData() {
+					p.Risk = finding.Lossy
 				}
 				out.Prunes = append(out.Prunes, p)
 			}
 		}
-		add(prune.Offer{Items: plan.Items}, plan.Items, fix.Safe)
+		add(prune.Offer{Items: plan.Items}, plan.Items, finding.Safe)
 		for _, o := range plan.Offers {
-			risk := fix.Lossy
+			risk := finding.Lossy
 			if o.Irreplaceable() {
-				risk = fix.Ask
+				risk = finding.Ask
 			}
 			add(o, slices.Concat(plan.Items, o.Items), risk)
 		}

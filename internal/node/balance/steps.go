@@ -6,16 +6,16 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/assessment/fix"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 )
 
 // Steps are the ways to get at the spare room of a filesystem that is mounted on top. s may be nil.
-func (s *Spare) Steps(f fsstats.Filesystem, top string) (steps []fix.Step) {
+func (s *Spare) Steps(f fsstats.Filesystem, top string) (steps []finding.Step) {
 	if s == nil {
 		return nil
 	}
-	grow := fix.Step{Device: f.Device.String(), Risk: fix.Safe, Grows: true, Text: "grows the filesystem while it is in use"}
+	grow := finding.Step{Device: f.Device.String(), Risk: finding.Safe, Grows: true, Text: "grows the filesystem while it is in use"}
 	usable := 0.98 // of the new space; the rest is for metadata
 	switch f.Type {
 	case "ext4", "ext3":
@@ -44,17 +44,17 @@ func (s *Spare) Steps(f fsstats.Filesystem, top string) (steps []fix.Step) {
 		if strings.HasPrefix(s.Device, "/dev/mapper/") {
 			text = "shows the volumes: if `vgs` reports free space, `lvextend -r` grows this one"
 		}
-		steps = append(steps, fix.Step{Device: grow.Device, Bytes: max(s.ElsewhereBytes, s.AfterBytes), Risk: fix.Ask, Command: "lsblk " + shell.Quote(s.Disk), Text: text})
+		steps = append(steps, finding.Step{Device: grow.Device, Bytes: max(s.ElsewhereBytes, s.AfterBytes), Risk: finding.Ask, Command: "lsblk " + shell.Quote(s.Disk), Text: text})
 	}
 	return steps
 }
 
 // Step lists the hidden files through a read-only bind mount that no other process sees.
-func (h Hidden) Step(device string) fix.Step {
+func (h Hidden) Step(device string) finding.Step {
 	folder := filepath.Join("/mnt", strings.TrimPrefix(h.Mountpoint, h.Parent))
 	script := "mount --bind -o ro " + shell.Quote(h.Parent) + " /mnt && du -xh -d 2 " + shell.Quote(folder)
-	return fix.Step{
-		Device: device, Bytes: h.Bytes, Inodes: h.Inodes, Risk: fix.Ask, Command: "unshare -m sh -c " + shell.Quote(script),
+	return finding.Step{
+		Device: device, Bytes: h.Bytes, Inodes: h.Inodes, Risk: finding.Ask, Command: "unshare -m sh -c " + shell.Quote(script),
 		Text: "shows the hidden data, and changes nothing: if it is a spare copy, mount without `-o ro` and delete it",
 	}
 }

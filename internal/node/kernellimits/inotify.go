@@ -21,7 +21,7 @@ import (
 const mostDescriptors = 20_000
 
 // inotify counts the watches and the instances of each user.
-func inotify(ctx context.Context, nameOf func(pid int) string) (out []Limit) {
+func inotify(ctx context.Context, nameOf func(pid int) string) (out []enospc.Limit) {
 	watches, instances := map[uint64]map[string]int64{}, map[uint64]map[string]int64{}
 	var seen []descriptor
 	for _, name := range process.NamesIn("/proc", -1) {
@@ -54,7 +54,7 @@ func inotify(ctx context.Context, nameOf func(pid int) string) (out []Limit) {
 	i := lowest(enospc.Instances, "fs.inotify.max_user_instances", "user.max_inotify_instances")
 	for _, user := range slices.Sorted(maps.Keys(watches)) {
 		w.User, i.User = &user, &user
-		out = append(out, w.heldBy(watches[user]), i.heldBy(instances[user]))
+		out = append(out, heldBy(w, watches[user]), heldBy(i, instances[user]))
 	}
 	return out
 }

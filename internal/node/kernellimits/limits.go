@@ -14,26 +14,10 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 )
 
-// Limit is one that is used up, or nearly so.
-type Limit struct {
-	Resource enospc.Resource `json:"resource"`
-	Sysctl   string          `json:"sysctl"`
-	// User is the ID of the user that has reached it; nil if it is not a limit per user.
-	User *uint64 `json:"user,omitempty"`
-	Used int64   `json:"used"`
-	Max  int64   `json:"max"`
-	// Holder has Held of it, which is more than any other has; empty if that is not known.
-	Holder string `json:"holder,omitempty"`
-	Held   int64  `json:"held,omitempty"`
-}
-
-// UsedUp says that calls fail, or are about to.
-func (l Limit) UsedUp() bool { return l.Used >= l.Max-l.Max/100 }
-
-func (l Limit) near() bool { return l.Max > 0 && l.Used >= l.Max-l.Max/10 }
+func near(l enospc.Limit) bool { return l.Max > 0 && l.Used >= l.Max-l.Max/10 }
 
 // heldBy adds up what some holders have.
-func (l Limit) heldBy(counts map[string]int64) Limit {
+func heldBy(l enospc.Limit, counts map[string]int64) enospc.Limit {
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		if l.Used += counts[name]; counts[name] > l.Held {
 			l.Holder, l.Held = name, counts[name]
@@ -44,15 +28,15 @@ func (l Limit) heldBy(counts map[string]int64) Limit {
 
 // Find returns those of which nine tenths are used. nameOf says whom a process belongs to. If ctx ends, the inotify
 // watches of the remaining processes are not counted.
-func Find(ctx context.Context, nameOf func(pid int) string) []Limit {
+func Find(ctx context.Context, nameOf func(pid int) string) []enospc.Limit {
 	keyUsers, _ := os.ReadFile("/proc/key-users") //nolint:errcheck // a kernel without keys
 	all := slices.Concat(keys(string(keyUsers)), mounts(), inotify(ctx, nameOf))
-	return slices.DeleteFunc(all, func(l Limit) bool { return !l.near() })
+	return slices.DeleteFunc(all, func(l enospc.Limit) bool { return !near(l) })
 }
 
 // lowest is the limit by the lowest of some sysctls. Its Max is 0 if none can be read.
-func lowest(of enospc.Resource, sysctls ...string) Limit {
-	l := Limit{Resource: of}
+func lowest(of enospc.Resource, sysctls ...string) enospc.Limit {
+	l := enospc.Limit{Resource: of}
 	for _, name := range sysctls {
 		text, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(name, ".", "/")) //nolint:errcheck // then it is no number
 		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && (l.Sysctl == "" || n < l.Max) {
@@ -63,10 +47,10 @@ func lowest(of enospc.Resource, sysctls ...string) Limit {
 }
 
 // keys reads /proc/key-users, as keyrings(7) describes it. runc makes a keyring for each container.
-func keys(table string) (out []Limit) {
+func keys(table string) (out []enospc.Limit) {
 	for line := range strings.Lines(table) {
 		var user, other uint64
-		count, size := Limit{Resource: enospc.Keys, User: &user}, Limit{Resource: enospc.KeyBytes, User: &user}
+		count, size := enospc.Limit{Resource: enospc.Keys, User: &user}, enospc.Limit{Resource: enospc.KeyBytes, User: &user}
 		if _, err := fmt.Sscanf(line, "%d: %d %d/%d %d/%d %d/%d", &user, &other, &other, &other, &count.Used, &count.Max, &size.Used, &size.Max); err != nil {
 			continue
 		}
@@ -81,7 +65,7 @@ func keys(table string) (out []Limit) {
 }
 
 // mounts counts those of the host's namespace, which each new container begins with. A leak piles them up on one mount point.
-func mounts() []Limit {
+func mounts() []enospc.Limit {
 	table, err := os.Open("/proc/1/mountinfo")
 	if err != nil {
 		return nil
@@ -95,5 +79,5 @@ func mounts() []Limit {
 		}
 		counts[strings.Clone(m.Mountpoint)]++
 	})
-	return []Limit{lowest(enospc.Mounts, "fs.mount-max").heldBy(counts)}
+	return []enospc.Limit{heldBy(lowest(enospc.Mounts, "fs.mount-max"), counts)}
 }

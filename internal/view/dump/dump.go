@@ -22,11 +22,11 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/evict/flight"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/kube"
 )
 
@@ -77,7 +77,7 @@ func (o Options) parts() []part {
 			text, err := o.Config.YAML()
 			return text, errors.Join(err, o.ConfigProblem)
 		}},
-		{"status.json", asJSON(func(ctx context.Context) (any, error) { return view.FetchStatus(ctx, api.Socket(socket)) })},
+		{"status.json", asJSON(func(ctx context.Context) (any, error) { return ask.FetchStatus(ctx, api.Socket(socket)) })},
 		{"usage.json", asJSON(func(ctx context.Context) (any, error) { return node.FetchUsage(ctx, socket) })},
 		{"metrics.txt", func(ctx context.Context) ([]byte, error) {
 			text, err := api.FetchMetrics(ctx, socket)

@@ -8,13 +8,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/internal/view/webpage"
 )
 
 func (n *Node) folders(ctx context.Context, r view.FoldersRequest) (webpage.Tile, error) {
-	found, err := view.FetchFolders(ctx, n.peer, r)
+	found, err := ask.FetchFolders(ctx, n.peer, r)
 	return folderTile(found), err
 }
 

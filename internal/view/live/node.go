@@ -13,6 +13,7 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -74,17 +75,17 @@ func (a *answer[T]) get(maxAge time.Duration, key any, ask func() (T, error)) (T
 
 // look returns the status with all holders and the plan. It needs the turn.
 func (n *Node) look(ctx context.Context) (view.Status, error) {
-	view.Prepare(ctx, n.peer)
-	s, err := view.FetchStatus(ctx, n.peer)
+	ask.Prepare(ctx, n.peer)
+	s, err := ask.FetchStatus(ctx, n.peer)
 	if err != nil {
 		return s, err
 	}
-	s = s.Searched(ctx, n.peer, view.SearchRequest{})
+	s = ask.Searched(ctx, n.peer, s, view.SearchRequest{})
 	if s.Prunable == nil {
-		s = s.Surveyed(ctx, n.peer)
+		s = ask.Surveyed(ctx, n.peer, s)
 	}
-	s = s.WithFixFor(n.peer)
-	all, err := view.FetchHolders(ctx, n.peer)
+	s = ask.WithFixFor(n.peer, s)
+	all, err := ask.FetchHolders(ctx, n.peer)
 	if err != nil {
 		return s, err
 	}
@@ -101,7 +102,7 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 	return s.WithPlan(n.plan.get(planEvery, [2]any{s.Reclaim.Counts.Deleted, len(s.Short)}, func() (view.Plan, error) {
 		ctx, cancel := context.WithTimeout(ctx, planLimit)
 		defer cancel()
-		return view.FetchPlan(ctx, n.peer)
+		return ask.FetchPlan(ctx, n.peer)
 	})), nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -32,7 +33,7 @@ func (n *Node) reports(mux *http.ServeMux) {
 	}
 	add(gateway.ReadyPath, text, func(io.Writer, *http.Request) error { return nil })
 	add(gateway.InstalledPath, text, func(_ io.Writer, r *http.Request) error {
-		s, err := view.FetchStatus(r.Context(), n.peer)
+		s, err := ask.FetchStatus(r.Context(), n.peer)
 		switch {
 		case err != nil:
 			return err
@@ -45,12 +46,12 @@ func (n *Node) reports(mux *http.ServeMux) {
 		return n.peer.Ask(r.Context(), "ask for the metrics", http.MethodGet, gateway.MetricsPath, nil, w)
 	})
 	add(gateway.DisksPath, "application/json", func(w io.Writer, r *http.Request) error {
-		view.Prepare(r.Context(), n.peer)
-		s, err := view.FetchStatus(r.Context(), n.peer)
+		ask.Prepare(r.Context(), n.peer)
+		s, err := ask.FetchStatus(r.Context(), n.peer)
 		if err != nil {
 			return err
 		}
-		if s.Holders, err = view.FetchHolders(r.Context(), n.peer); err != nil {
+		if s.Holders, err = ask.FetchHolders(r.Context(), n.peer); err != nil {
 			return err
 		}
 		return json.NewEncoder(w).Encode(s.Disks())
@@ -73,14 +74,14 @@ func (n *Node) reports(mux *http.ServeMux) {
 	mux.Handle("GET "+gateway.StatusPath, n.searches.handler(text, n.writeStatus, n.statusSoFar))
 	long(gateway.DuPath, text, n.writeDu)
 	long(gateway.EvictionsPath, "application/json", func(ctx context.Context, w io.Writer, q url.Values) error {
-		facts, err := view.FetchEvictions(ctx, n.peer, n.stateDir, view.EvictionsRequest{Pod: q.Get("pod")})
+		facts, err := ask.FetchEvictions(ctx, n.peer, n.stateDir, view.EvictionsRequest{Pod: q.Get("pod")})
 		if err != nil {
 			return err
 		}
 		return json.NewEncoder(w).Encode(facts)
 	})
 	long(gateway.ExplainPath, text, func(ctx context.Context, w io.Writer, q url.Values) error {
-		report, err := view.PodReport(ctx, n.peer, n.stateDir, q.Get("pod"))
+		report, err := ask.PodReport(ctx, n.peer, n.stateDir, q.Get("pod"))
 		if err != nil {
 			return err
 		}
@@ -92,7 +93,7 @@ func (n *Node) writeStatus(ctx context.Context, w io.Writer, q url.Values) error
 	if n.Brief != nil {
 		n.Brief.Store(q.Get("format") != "json" && q.Get("all") == "")
 	}
-	s, err := view.Look(ctx, n.peer)
+	s, err := ask.Look(ctx, n.peer)
 	if err != nil {
 		return err
 	}
@@ -104,7 +105,7 @@ func (n *Node) writeStatus(ctx context.Context, w io.Writer, q url.Values) error
 func (n *Node) statusSoFar(ctx context.Context, w io.Writer, q url.Values) (counted int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	s, err := view.FetchStatus(ctx, n.peer)
+	s, err := ask.FetchStatus(ctx, n.peer)
 	if err != nil {
 		return 0, err
 	}
@@ -141,7 +142,7 @@ func (n *Node) writeDu(ctx context.Context, w io.Writer, q url.Values) error {
 }
 
 func measuresItself(peer api.Peer) bool {
-	if flagged, ok := peer.(view.FlaggedPeer); ok {
+	if flagged, ok := peer.(ask.FlaggedPeer); ok {
 		peer = flagged.Peer
 	}
 	_, ok := peer.(api.Routes)

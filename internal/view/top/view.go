@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	garbageplan "github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
@@ -247,7 +248,7 @@ type Source struct {
 func (s *Source) Fetch(ctx context.Context) (View, error) {
 	if time.Since(s.failuresAt) >= planEvery {
 		asking, cancel := context.WithTimeout(ctx, time.Second) // a later view has the result of a slow search
-		view.ReadFailures(asking, s.Peer)
+		ask.ReadFailures(asking, s.Peer)
 		s.failuresAt = time.Now()
 		cancel()
 	}
@@ -255,20 +256,20 @@ func (s *Source) Fetch(ctx context.Context) (View, error) {
 	err := s.Peer.Ask(ctx, "ask for the status", http.MethodGet, api.TopPath, nil, &n)
 	older := errors.Is(err, api.ErrNoRoute)
 	if older {
-		n.Status, err = view.FetchStatus(ctx, s.Peer)
+		n.Status, err = ask.FetchStatus(ctx, s.Peer)
 	}
 	if err != nil {
 		return View{}, err
 	}
 	if n.Status.Prunable == nil && len(n.Status.Short) > 0 && time.Since(s.surveyAt) >= planEvery {
 		asking, cancel := context.WithTimeout(ctx, time.Second) // a later view has the result of a slow one
-		n.Status, s.surveyAt = n.Status.Surveyed(asking, s.Peer), time.Now()
+		n.Status, s.surveyAt = ask.Surveyed(asking, s.Peer, n.Status), time.Now()
 		cancel()
 	}
-	if n.Status = n.Status.WithFixFor(s.Peer); n.Status.Reclaim == nil {
+	if n.Status = ask.WithFixFor(s.Peer, n.Status); n.Status.Reclaim == nil {
 		s.plan, s.problem = nil, nil
 	} else if time.Since(s.planAt) >= planEvery {
-		s.plan, s.problem = view.FetchPlan(ctx, s.Peer)
+		s.plan, s.problem = ask.FetchPlan(ctx, s.Peer)
 		s.planAt = time.Now()
 	}
 	v := New(n, s.plan, time.Now())

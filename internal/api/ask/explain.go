@@ -1,4 +1,4 @@
-package view
+package ask
 
 import (
 	"context"
@@ -16,13 +16,14 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment/episode"
 	"github.com/cleave-cri/cleave/internal/assessment/episode/account"
 	"github.com/cleave-cri/cleave/internal/evict/flight"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // FetchOrder asks where a pod ranks and why; without one, which pods would be evicted first.
-func FetchOrder(ctx context.Context, peer api.Peer, pod string) (answer Explained, err error) {
-	err = peer.Ask(ctx, "ask for the eviction order", http.MethodPost, api.ExplainPath, ExplainRequest{Pod: pod}, &answer)
+func FetchOrder(ctx context.Context, peer api.Peer, pod string) (answer view.Explained, err error) {
+	err = peer.Ask(ctx, "ask for the eviction order", http.MethodPost, api.ExplainPath, view.ExplainRequest{Pod: pod}, &answer)
 	if pod != "" {
-		if answer.Failing = ReadFailures(ctx, peer).ofPod(pod); len(answer.Failing) > 0 {
+		if answer.Failing = ReadFailures(ctx, peer).OfPod(pod); len(answer.Failing) > 0 {
 			return answer, nil // it may have no rank
 		}
 	}
@@ -57,7 +58,7 @@ func PodReport(ctx context.Context, peer api.Peer, stateDir, pod string) (r gate
 	case err == nil: // also after an eviction: a StatefulSet reuses names
 		err = answer.WriteText(&rest, time.Now())
 	case pod == "":
-	case len(evictions) > 0 && evictions.Main().By != ByCleave:
+	case len(evictions) > 0 && evictions.Main().By != view.ByCleave:
 		err = nil
 	case explain.Explain(&rest, filepath.Join(stateDir, flight.FileName), pod) == nil, len(evictions) > 0:
 		err = nil
@@ -72,7 +73,7 @@ func PodReport(ctx context.Context, peer api.Peer, stateDir, pod string) (r gate
 }
 
 // FetchExplained is [FetchOrder] with the pod's evictions. Either is enough for an answer.
-func FetchExplained(ctx context.Context, peer api.Peer, stateDir, pod string) (Explained, error) {
+func FetchExplained(ctx context.Context, peer api.Peer, stateDir, pod string) (view.Explained, error) {
 	answer, err := FetchOrder(ctx, peer, pod)
 	evictions, gaps := accountsOf(ctx, peer, stateDir, pod)
 	if answer.Evictions = evictions; err != nil && len(evictions) == 0 {
@@ -86,7 +87,7 @@ func accountsOf(ctx context.Context, peer api.Peer, stateDir, pod string) (accou
 	if pod == "" {
 		return nil, nil
 	}
-	f, _ := FetchEvictions(ctx, peer, stateDir, EvictionsRequest{Pod: pod}) //nolint:errcheck // the history may do, and FetchOrder has the same error
+	f, _ := FetchEvictions(ctx, peer, stateDir, view.EvictionsRequest{Pod: pod}) //nolint:errcheck // the history may do, and FetchOrder has the same error
 	return account.Of(f, pod), f.Gaps
 }
 
