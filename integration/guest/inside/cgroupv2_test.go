@@ -134,7 +134,7 @@ func (n unifiedNode) await(t *testing.T, name, what string, ok func(*corev1.Pod)
 func deletePod(t *testing.T, name string) {
 	t.Helper()
 	soon(t, "pod "+name+" is gone", func() error {
-		if err := askKubelet(t.Context(), http.MethodDelete, guestnode.APIServerURL+"/api/v1/namespaces/default/pods/"+name, nil, nil); !errors.Is(err, errNotFound) {
+		if err := request(t.Context(), http.MethodDelete, guestnode.APIServerURL+"/api/v1/namespaces/default/pods/"+name, nil, nil); !errors.Is(err, errNotFound) {
 			return errors.Join(err, errors.New("it is still there"))
 		}
 		return nil

@@ -343,7 +343,7 @@ func condition(node *corev1.Node, kind corev1.NodeConditionType, want corev1.Con
 // summary is the kubelet's summary.
 func summary(ctx context.Context) (*stats.Summary, error) {
 	var s stats.Summary
-	if err := askKubelet(ctx, http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &s); err != nil {
+	if err := request(ctx, http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &s); err != nil {
 		return nil, err
 	}
 	return &s, nil

@@ -25,7 +25,7 @@ func kubeletUses(t *testing.T, socket string) {
 		var config struct {
 			Kubeletconfig struct{ ContainerRuntimeEndpoint string }
 		}
-		if err := askKubelet(t.Context(), http.MethodGet, guestnode.KubeletURL+"/configz", nil, &config); err != nil {
+		if err := request(t.Context(), http.MethodGet, guestnode.KubeletURL+"/configz", nil, &config); err != nil {
 			return err
 		}
 		if got := config.Kubeletconfig.ContainerRuntimeEndpoint; strings.Replace(got, "/var/run/", "/run/", 1) != socket {

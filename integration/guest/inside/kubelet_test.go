@@ -18,6 +18,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 )
 
@@ -30,8 +31,8 @@ var (
 	errExists   = errors.New("there already")
 )
 
-// askKubelet calls the API server or the kubelet and decodes the response into answer, unless that is nil.
-func askKubelet(ctx context.Context, method, url string, send, answer any) error {
+// request calls the API server or the kubelet and decodes the response into answer, unless that is nil.
+func request(ctx context.Context, method, url string, send, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	var body io.Reader
@@ -87,7 +88,7 @@ func TestKubelet(t *testing.T) {
 	}
 	waitForImages(t, cleaveSocket)
 	eventually(t, "the node is registered", func() error {
-		return askKubelet(t.Context(), http.MethodGet, guestnode.APIServerURL+"/api/v1/nodes/"+guestnode.NodeName, nil, nil)
+		return request(t.Context(), http.MethodGet, guestnode.APIServerURL+"/api/v1/nodes/"+guestnode.NodeName, nil, nil)
 	})
 	const pods = guestnode.APIServerURL + "/api/v1/namespaces/default/pods"
 	pod := object{
@@ -104,7 +105,7 @@ func TestKubelet(t *testing.T) {
 	}
 	// A new API server creates the namespace a moment after it first answers.
 	eventually(t, "the API server takes a pod", func() error {
-		if err := askKubelet(t.Context(), http.MethodPost, pods, pod, nil); !errors.Is(err, errExists) {
+		if err := request(t.Context(), http.MethodPost, pods, pod, nil); !errors.Is(err, errExists) {
 			return err
 		}
 		return nil
@@ -117,7 +118,7 @@ func TestKubelet(t *testing.T) {
 				ContainerStatuses []struct{ ContainerID string }
 			}
 		}
-		if err := askKubelet(t.Context(), http.MethodGet, pods+"/course", nil, &pod); err != nil {
+		if err := request(t.Context(), http.MethodGet, pods+"/course", nil, &pod); err != nil {
 			return err
 		}
 		if pod.Status.Phase != "Running" || len(pod.Status.ContainerStatuses) != 1 {
@@ -145,7 +146,7 @@ func TestKubelet(t *testing.T) {
 				Containers []struct{ Rootfs filesystem }
 			}
 		}
-		if err := askKubelet(t.Context(), http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &summary); err != nil {
+		if err := request(t.Context(), http.MethodGet, guestnode.KubeletURL+"/stats/summary", nil, &summary); err != nil {
 			return err
 		}
 		for _, p := range summary.Pods {
@@ -168,11 +169,11 @@ func TestKubelet(t *testing.T) {
 		return err
 	})
 	crictlPod{container: container}.isHeld(t)
-	if err := askKubelet(t.Context(), http.MethodDelete, pods+"/course", nil, nil); err != nil {
+	if err := request(t.Context(), http.MethodDelete, pods+"/course", nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the pod goes away", func() error {
-		switch err := askKubelet(t.Context(), http.MethodGet, pods+"/course", nil, nil); {
+		switch err := request(t.Context(), http.MethodGet, pods+"/course", nil, nil); {
 		case errors.Is(err, errNotFound):
 			return nil
 		case err != nil:

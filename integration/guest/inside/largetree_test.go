@@ -71,12 +71,12 @@ func TestLargeTree(t *testing.T) {
 		n.start(t, shortLivedPod())
 		const at, query = "http://localhost:" + shortLivedPort, "?token=test&format=json&" + gateway.SearchParameter + "=1"
 		t.Cleanup(func() {
-			if err := askKubelet(context.WithoutCancel(t.Context()), http.MethodGet, at+gateway.EndPath+query, nil, nil); err != nil {
+			if err := request(context.WithoutCancel(t.Context()), http.MethodGet, at+gateway.EndPath+query, nil, nil); err != nil {
 				t.Error(err)
 			}
 		})
 		countedBy(t, func() (s view.Status, _ error) {
-			err := askKubelet(t.Context(), http.MethodGet, at+gateway.StatusPath+query, nil, &s)
+			err := request(t.Context(), http.MethodGet, at+gateway.StatusPath+query, nil, &s)
 			return s, err
 		})
 		return ofContainer(t, "short-lived", "main")

@@ -14,7 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 )
 
-func near(l enospc.Limit) bool { return l.Max > 0 && l.Used >= l.Max-l.Max/10 }
+func nearlyUsedUp(l enospc.Limit) bool { return l.Max > 0 && l.Used >= l.Max-l.Max/10 }
 
 // heldBy adds up what some holders have.
 func heldBy(l enospc.Limit, counts map[string]int64) enospc.Limit {
@@ -31,7 +31,7 @@ func heldBy(l enospc.Limit, counts map[string]int64) enospc.Limit {
 func Find(ctx context.Context, nameOf func(pid int) string) []enospc.Limit {
 	keyUsers, _ := os.ReadFile("/proc/key-users") //nolint:errcheck // a kernel without keys
 	all := slices.Concat(keys(string(keyUsers)), mounts(), inotify(ctx, nameOf))
-	return slices.DeleteFunc(all, func(l enospc.Limit) bool { return !near(l) })
+	return slices.DeleteFunc(all, func(l enospc.Limit) bool { return !nearlyUsedUp(l) })
 }
 
 // lowest is the limit by the lowest of some sysctls. Its Max is 0 if none can be read.

@@ -11,7 +11,7 @@ func TestKeys(t *testing.T) {
 	for _, l := range keys("    0:    10 9/9 3/1000000 24000000/25000000\n 1000:   200 200/200 200/200 4000/20000\n") {
 		if l.UsedUp() {
 			usedUp = append(usedUp, l.Sysctl)
-		} else if near(l) {
+		} else if nearlyUsedUp(l) {
 			near = append(near, l.Sysctl)
 		}
 	}
