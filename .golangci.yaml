@@ -226,6 +226,23 @@ linters:
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: it gets its facts as values}
             - {pkg: os, desc: it does no I/O}
+        findings:
+          # Detectors are pure, and the plugin builds them for every system.
+          list-mode: lax
+          files: ["**/internal/assessment/finding/**", "**/internal/assessment/podstart/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/internal/assessment$
+            - github.com/cleave-cri/cleave/internal/assessment/enospc$
+            - github.com/cleave-cri/cleave/internal/assessment/finding$
+            - github.com/cleave-cri/cleave/internal/assessment/history$
+            - github.com/cleave-cri/cleave/internal/assessment/podstart
+            - github.com/cleave-cri/cleave/internal/assessment/podusage$
+            - github.com/cleave-cri/cleave/internal/lib/clamp
+            - github.com/cleave-cri/cleave/internal/lib/shell
+            - github.com/cleave-cri/cleave/internal/lib/termtext
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: it gets its facts as values}
+            - {pkg: os, desc: it does no I/O}
         episode:
           # The plugin builds it for every system. Only its package journal runs on nodes alone.
           list-mode: lax
@@ -305,6 +322,7 @@ linters:
             - github.com/cleave-cri/cleave/internal/lib/bounded
             - github.com/cleave-cri/cleave/internal/lib/clamp
             - github.com/cleave-cri/cleave/internal/assessment/enospc$
+            - github.com/cleave-cri/cleave/internal/assessment/podstart
             - github.com/cleave-cri/cleave/internal/evict/flight
             - github.com/cleave-cri/cleave/internal/assessment/history
             - github.com/cleave-cri/cleave/internal/lib/kernelcache
@@ -403,6 +421,8 @@ linters:
             - github.com/cleave-cri/cleave/internal/lib/clamp
             - github.com/cleave-cri/cleave/internal/api/gateway
             - github.com/cleave-cri/cleave/internal/assessment/enospc$
+            - github.com/cleave-cri/cleave/internal/assessment/finding
+            - github.com/cleave-cri/cleave/internal/assessment/podstart
             - github.com/cleave-cri/cleave/internal/assessment/episode$
             - github.com/cleave-cri/cleave/internal/assessment/episode/account
             - github.com/cleave-cri/cleave/internal/assessment/episode/objects

@@ -283,6 +283,9 @@ type Kube struct {
 	// Conditions maintains a condition of the node for each filesystem, such as
 	// CleaveImageFSPressure. Default: false.
 	Conditions bool
+	// StorageCondition maintains the node's condition CleaveStorageBroken. Unlike the other keys it
+	// needs no reclaim. Default: false.
+	StorageCondition bool
 	// Events creates events for pods and for the node. Default: false.
 	Events bool
 	// Taint keeps new pods away from the node while a disk is full:

@@ -90,7 +90,7 @@ reclaim:
 #   roomBeforePull: false
 
 # What cleave reports to the cluster about this node's disks, and how it keeps new
-# containers away from a full one. All of it needs reclaim.enabled.
+# containers away from a full one. All but storageCondition need reclaim.enabled.
 #
 # A disk counts as full once it is below a hard threshold of the kubelet, or cleave
 # has evicted a pod at a line of its own to free space there. It stays so for the
@@ -102,6 +102,9 @@ kube:
   admission: false
   # Maintain a node condition for each filesystem, such as CleaveImageFSPressure.
   conditions: false
+  # Maintain the node condition CleaveStorageBroken. It is true while a disk or a
+  # database that every pod needs is proven to be broken, never for a full or busy one.
+  # storageCondition: false
   # Create events for the node, and for pods that are about to be evicted. An evicted
   # pod and its controllers get the event Evicted in any case.
   events: false

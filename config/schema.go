@@ -72,6 +72,7 @@ func schema(c *Config) section {
 		{key: "kube", sub: section{
 			{key: "admission", value: boolValue{&c.Kube.Admission}},
 			{key: "conditions", value: boolValue{&c.Kube.Conditions}},
+			{key: "storageCondition", value: boolValue{&c.Kube.StorageCondition}, fresh: true},
 			{key: "events", value: boolValue{&c.Kube.Events}},
 			{key: "taint", value: boolValue{&c.Kube.Taint}},
 			{key: "taintStyle", value: textValue{&c.Kube.TaintStyle}, fresh: true},

@@ -6,6 +6,16 @@ groups:
   - name: cleave-fast
     interval: 15s
     rules:
+      - alert: CleaveStorageBroken
+        # cleave may go down with the disk.
+        expr: max by (instance) (last_over_time(cleave_storage_broken[10m])) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Storage on {{ $labels.instance }} is broken
+            {{- with printf "cleave_findings{instance=%q,severity='critical'}" $labels.instance | query }}: {{ first . | label "kind" }}{{ end }}
+          description: Pods can't start or write there. Cordon the node; kubectl cleave {{ $labels.instance }} says which filesystem to check, and how.
       - alert: CleaveFilesystemFillsSoon
         # Jobs that write fast and clean up have such a forecast all day. They are ignored while they leave half of the room.
         expr: >-
@@ -138,6 +148,22 @@ groups:
         annotations:
           summary: Calls to the container runtime on {{ $labels.instance }} fail for lack of space
           description: Pods may not start there. cleave status has the runtime's message.
+      - alert: CleavePodsCannotStart
+        expr: group by (instance) (cleave_findings{severity="critical"}) unless max by (instance) (cleave_storage_broken) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Pods can't start on {{ $labels.instance }}
+            {{- with printf "cleave_findings{instance=%q,severity='critical'}" $labels.instance | query }}: {{ first . | label "kind" }}{{ end }}
+          description: kubectl cleave {{ $labels.instance }}, or cleave on the node, has the newest error and what to do.
+      - alert: CleaveFilesystemErrors
+        expr: group by (instance, device) (cleave_findings{severity="error", kind=~"filesystem-errors|read-only|io-errors|device-gone"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Device {{ $labels.device }} on {{ $labels.instance }} has filesystem errors, or takes no writes
+          description: Other pods still start on this node. kubectl cleave {{ $labels.instance }} says which filesystem to check, and how.
       - alert: CleaveFilesystemStuck
         expr: max by (instance, role) (cleave_filesystem_stuck) == 1
         for: 2m

@@ -30,6 +30,8 @@ roots:
 reclaim: false
 # Evict pods if that is not enough. It needs reclaim.
 evict: false
+# Maintain the node condition CleaveStorageBroken, on which a MachineHealthCheck can act. It needs neither reclaim nor the proxy.
+storageCondition: false
 # Limits for writable layers. They need images and writable layers apart, with project quota on the disk of the layers.
 limits:
   writableLayer: 0

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernelSource asks the kernel. All system calls of this package are in this file.
+// kernelSource asks the kernel.
 type kernelSource struct{}
 
 var _ source = kernelSource{}

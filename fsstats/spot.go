@@ -36,6 +36,9 @@ func (m Mount) Local() bool {
 	return m.stores() && m.Options != "ro" && !strings.HasPrefix(m.Options, "ro,")
 }
 
+// OnThisMachine reports whether the filesystem is on a disk of this machine or in its memory, and so has no server.
+func (m Mount) OnThisMachine() bool { return m.stores() || m.Type == "overlay" || m.Device.Major != 0 }
+
 func (m Mount) stores() bool {
 	return slices.Contains([]string{"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs"}, m.Type)
 }

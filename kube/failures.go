@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 )
 
 // failures are [Pod.Failures]. A pod that has ended or is being deleted waits for nothing, whatever its status has kept.
@@ -18,14 +19,29 @@ func (p *wirePod) failures() (out []enospc.Failure) {
 	all := slices.Concat(p.Status.InitContainers, p.Status.Containers)
 	hasSandbox := slices.ContainsFunc(all, func(c wireContainerStatus) bool { return c.State.Running != nil })
 	for _, c := range all {
-		status := corev1.ContainerStatus{Name: c.Name, Image: c.Image, State: c.State, LastTerminationState: c.LastState, RestartCount: c.RestartCount}
-		switch f, ok := enospc.Of(p.Metadata.Namespace, p.Metadata.Name, status); {
+		switch f, ok := enospc.Of(p.Metadata.Namespace, p.Metadata.Name, c.status()); {
 		case !ok, f.EndedAt.IsZero() && p.Status.Phase == "Failed", f.Stage == enospc.Sandbox && hasSandbox:
 		default:
 			out = append(out, f)
 		}
 	}
 	return out
+}
+
+// wait is [Pod.Wait].
+func (p *wirePod) wait() *podstart.Wait {
+	if p.Metadata.DeletionTimestamp != nil || p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" {
+		return nil
+	}
+	var containers []corev1.ContainerStatus
+	for _, c := range slices.Concat(p.Status.InitContainers, p.Status.Containers) {
+		containers = append(containers, c.status())
+	}
+	return podstart.Of(p.Metadata.Namespace+"/"+p.Metadata.Name, p.Metadata.CreationTimestamp, containers)
+}
+
+func (c wireContainerStatus) status() corev1.ContainerStatus {
+	return corev1.ContainerStatus{Name: c.Name, Image: c.Image, State: c.State, LastTerminationState: c.LastState, RestartCount: c.RestartCount}
 }
 
 // Pods lists the pods of this node once, from the API server's cache.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 )
 
 // Pod is the part of a pod's specification that decisions need, as allocated (SYN-4). A Pod from a
@@ -49,6 +50,8 @@ type Pod struct {
 	FailingPulls, RefusedPulls []string
 	// Failures are the containers that wait or have ended for lack of space, or for a cause that the status does not give.
 	Failures []enospc.Failure
+	// Wait is nil unless one of its containers waits to be started.
+	Wait *podstart.Wait
 	// Overhead is the runtime class's overhead, in addition to the containers' resources.
 	Overhead engine.Amounts
 	// Extra is what the pod's devices add to its requests and limits (LSE-13); nil if its status lists none.

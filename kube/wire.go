@@ -369,6 +369,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	out.InitContainers = r.containers(p.Spec.InitContainers, p.Status.InitContainers, p.Status.Extra)
 	out.FailingPulls, out.RefusedPulls = p.Status.failingPulls(noRegistry), p.Status.failingPulls(noImage)
 	out.Failures, out.HostPaths = p.failures(), p.Spec.hostPaths()
+	out.Wait = p.wait()
 	out.Overhead = r.amounts("overhead", p.Spec.Overhead)
 	out.Extra = r.extra("the pod", p.Status.Extra, "")
 	r.podLevel(out, p.Spec.Resources)

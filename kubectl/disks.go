@@ -41,11 +41,14 @@ type Node struct {
 	PressureUnknown bool `json:"pressureUnknown,omitempty"`
 }
 
-// urgency sorts nodes: those under pressure, those that do not answer, and then as an assessment sorts disks.
+// urgency sorts nodes: those on which pods can't start, those under pressure, those that do not answer, and then as an assessment sorts disks.
 func (n Node) urgency() []float64 {
 	calm := 1.0
 	if n.DiskPressure {
 		calm = 0
+	}
+	if len(n.Disks) > 0 && len(n.Disks[0].Findings.Critical()) > 0 {
+		calm = -1
 	}
 	if len(n.Disks) == 0 {
 		return []float64{calm}
@@ -83,15 +86,13 @@ func (c *Cluster) Disks(ctx context.Context) (Nodes, error) {
 	case len(pods) == 0 && len(objects) > 0:
 		fmt.Fprintln(c.Debug.Notice, "These are the kubelets' figures, which miss some disks and owners. `kubectl cleave NODE` measures one node.")
 	}
-	failing := sync.OnceValue(func() map[string]bool { return c.failingNodes(ctx) })
+	pending := sync.OnceValue(func() map[string]pendingPods { return c.pendingByNode(ctx) })
 	nodes := make(Nodes, len(objects))
 	var group errgroup.Group
 	group.SetLimit(nodesAtOnce)
 	for i, name := range slices.Sorted(maps.Keys(objects)) {
 		group.Go(func() error {
-			if nodes[i] = c.disksOf(ctx, name, objects[name], pods); nodes[i].ByKubelet {
-				nodes[i].Disks[0].Failing = failing()[name]
-			}
+			nodes[i] = c.disksOf(ctx, name, objects[name], pods, pending)
 			return ctx.Err()
 		})
 	}
@@ -106,7 +107,7 @@ func (c *Cluster) Disks(ctx context.Context) (Nodes, error) {
 }
 
 // disksOf asks one node. object is nil if the user may not see it.
-func (c *Cluster) disksOf(ctx context.Context, name string, object *corev1.Node, chart map[string]*corev1.Pod) Node {
+func (c *Cluster) disksOf(ctx context.Context, name string, object *corev1.Node, chart map[string]*corev1.Pod, pending func() map[string]pendingPods) Node {
 	n := Node{Name: name, PressureUnknown: object == nil, DiskPressure: object != nil && underPressure(object)}
 	switch pod := chart[name]; {
 	case pod != nil:
@@ -125,9 +126,11 @@ func (c *Cluster) disksOf(ctx context.Context, name string, object *corev1.Node,
 	}
 	ctx, cancel := context.WithTimeout(ctx, nodeLimit)
 	defer cancel()
-	switch s, err := c.summary(ctx, name); {
+	s, err := c.summary(ctx, name)
+	n.Disks = rowsFromOutside(s, object, pending()[name])
+	switch {
 	case err == nil:
-		n.Disks, n.ByKubelet = s.disks(n.DiskPressure), true
+		n.ByKubelet = true
 	case object != nil && virtual(object):
 		n.Problem = "it is virtual, and reports no disks"
 	case n.NoChart == "":
@@ -172,6 +175,10 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 			if d.Assumed {
 				threshold = "unknown, by default " + threshold
 			}
+			if d.Capacity == 0 {
+				fmt.Fprintf(table, "%s\t%s\t%s\t-\t-\t-\t-\t-\n", n.Name, termtext.Name(cmp.Or(d.Device, "-")), state)
+				continue
+			}
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
 				n.Name, termtext.Name(d.Device), state, amount(d.Available), amount(d.Capacity), threshold, termtext.Name(cmp.Or(d.Largest, "-")), termtext.Name(d.Holds))
 		}
@@ -181,7 +188,7 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 	return err
 }
 
-// writeNotes writes each problem once, with the nodes that have it.
+// writeNotes writes why pods can't start, and each problem once, with the nodes that have it.
 func (nodes Nodes) writeNotes(w io.Writer) {
 	var notes []string
 	of := map[string][]string{}
@@ -194,6 +201,13 @@ func (nodes Nodes) writeNotes(w io.Writer) {
 			notes = append(notes, note)
 		}
 	}
+	for _, n := range nodes {
+		for _, d := range n.Disks {
+			for _, f := range d.Findings.Critical() {
+				fmt.Fprintf(w, "! %s: %s\n", n.Name, termtext.Text(strings.Join(append([]string{f.Summary}, f.Evidence...), "; ")))
+			}
+		}
+	}
 	for _, note := range notes {
 		if note != errNoProxy.Error() {
 			note = strings.Join(of[note], ", ") + ": " + note
@@ -204,9 +218,11 @@ func (nodes Nodes) writeNotes(w io.Writer) {
 
 const calmState = "ok"
 
-// stateOf says whether a disk is short, or when it will be and who grows.
+// stateOf is the state of a disk's gravest finding. An older cleave sends none, and has flags instead.
 func stateOf(d gateway.Disk) string {
 	switch {
+	case len(d.Findings) > 0:
+		return termtext.Text(d.Findings[0].State)
 	case d.Short:
 		return "SHORT"
 	case d.Stuck:

@@ -15,24 +15,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
-// failingNodes are those on which a pending pod waits for lack of space; none for a user who may not list all pods.
-func (c *Cluster) failingNodes(ctx context.Context) map[string]bool {
-	ctx, cancel := context.WithTimeout(ctx, nodeLimit/2)
-	defer cancel()
-	nodes := map[string]bool{}
-	var list corev1.PodList
-	r := c.api.Get().AbsPath("/api/v1/pods").Param("fieldSelector", "status.phase=Pending,spec.nodeName!=").Param("resourceVersion", "0")
-	if get(ctx, r, &list) != nil {
-		return nil
-	}
-	for i := range list.Items {
-		if slices.ContainsFunc(failuresOf(&list.Items[i]), enospc.Failure.Proven) {
-			nodes[list.Items[i].Spec.NodeName] = true
-		}
-	}
-	return nodes
-}
-
 // writeState writes what the pod's owner can find out about one that was not evicted, and reports whether it has. It says
 // that there is nothing only if the user may not ask the node.
 func (c *Cluster) writeState(ctx context.Context, w io.Writer, p Pod, mayNot bool) bool {

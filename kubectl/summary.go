@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
@@ -39,6 +40,7 @@ type kubeletSettings struct {
 
 type podStats struct {
 	PodRef     struct{ Namespace, Name, UID string }
+	StartTime  time.Time
 	Storage    engine.FSStats `json:"ephemeral-storage"`
 	Containers []engine.ContainerStats
 	Volumes    []engine.VolumeStats `json:"volume"`
@@ -94,16 +96,26 @@ func underPressure(node *corev1.Node) bool {
 func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
 	ctx, cancel := context.WithTimeout(ctx, slowStart) // a kubelet waits for a containerd that hangs
 	defer cancel()
-	s, err := c.summary(ctx, node)
+	object, err := c.node(ctx, node)
 	if err != nil {
-		return ""
+		object = nil
 	}
+	pending := c.pendingByNode(ctx)[node]
+	s, unanswered := c.summary(ctx, node)
+	rows := rowsFromOutside(s, object, pending)
 	var text strings.Builder
 	out := termtext.NewWriter(&text)
+	for _, row := range rows {
+		for _, f := range row.Findings.Critical() {
+			out.Printf("%s\n", gateway.Line{Label: f.Label, Text: f.Summary})
+		}
+	}
+	if unanswered != nil {
+		return text.String()
+	}
 	out.Printf("This is only what the kubelet knows:\n")
-	object, err := c.node(ctx, node)
-	pressure := err == nil && underPressure(object)
-	_ = Nodes{{Name: node, DiskPressure: pressure, PressureUnknown: err != nil, Disks: s.disks(pressure)}}.WriteText(out) //nolint:errcheck // a Builder does not fail
+	pressure := object != nil && underPressure(object)
+	_ = Nodes{{Name: node, DiskPressure: pressure, PressureUnknown: object == nil, Disks: rows}}.WriteText(out) //nolint:errcheck // a Builder does not fail
 	out.Printf("\n")
 	table, flush := out.Table()
 	table.Printf("LARGEST\tTHE KUBELET COUNTS\n")

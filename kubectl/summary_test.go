@@ -30,7 +30,7 @@ func TestDisksOfASummary(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got []string
-		for _, d := range s.disks(false) {
+		for _, d := range rowsFromOutside(s, nil, pendingPods{}) {
 			got = append(got, fmt.Sprintf("%s %d<%d %t %s", d.Device, d.Available, d.Threshold, d.Short, d.Largest))
 		}
 		if diff := cmp.Diff(tc.want, got); diff != "" {

@@ -14,11 +14,12 @@ import (
 const nodeFS, imageFS, containerFS = "nodefs", "imagefs", "containerfs"
 
 // disks assesses the filesystems of a summary.
-func (s summary) disks(diskPressure bool) []gateway.Disk {
+func (s summary) disks(diskPressure bool) (assessment.Disks, []gateway.Disk) {
 	on, filesystems := s.filesystems()
 	layout := engine.Detected{ImageApart: on[imageFS] != nodeFS, ContainerApart: on[containerFS] != on[imageFS]}
 	facts := assessment.Facts{Kubelet: s.kubelet(layout), Filesystems: filesystems, DiskPressure: diskPressure}
-	return gateway.DisksOf(assessment.Of(facts), func(d assessment.Disk, row *gateway.Disk) {
+	assessed := assessment.Of(facts)
+	return assessed, gateway.DisksOf(assessed, func(d assessment.Disk, row *gateway.Disk) {
 		var holds []string
 		for _, data := range [][2]string{{nodeFS, "volumes"}, {imageFS, "images"}, {containerFS, "writable layers"}, {nodeFS, "logs"}} {
 			if on[data[0]] == d.Device {

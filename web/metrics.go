@@ -95,6 +95,22 @@ func general() []metric {
 			collect: func(v *Values, put putter) { putKnown(put, v.HeapBytes) },
 		},
 		{
+			kind: gauge, name: "cleave_findings", help: "The problems that `cleave status` lists. With the severity critical, pods can't start or write.", labels: []string{"kind", "severity", "device"},
+			collect: func(v *Values, put putter) {
+				for f, count := range v.Findings {
+					put.value(float64(count), f.Kind, f.Severity, f.Device)
+				}
+			},
+		},
+		{
+			kind: gauge, name: "cleave_storage_broken", help: "1 if a disk or a database that every pod needs is proven to be broken. A full or busy disk is not.",
+			collect: func(v *Values, put putter) {
+				if v.StorageBroken != nil {
+					put.value(boolValue(*v.StorageBroken))
+				}
+			},
+		},
+		{
 			kind: gauge, name: "cleave_install_undone", help: "1 if the kubelet or containerd no longer uses what `cleave install` has set up.",
 			collect: func(v *Values, put putter) { put.value(boolValue(v.Undone)) },
 		},

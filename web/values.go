@@ -7,6 +7,9 @@ type Values struct {
 	Version string
 	// Undone says that a part of the install is no longer in effect.
 	Undone bool
+	// Findings counts the node's problems. StorageBroken says that one of them proves broken storage; nil before the first check.
+	Findings      map[Finding]int
+	StorageBroken *bool
 	// Kubelet is about the kubelet in mode crio, nil in other modes.
 	Kubelet *Kubelet
 	// Filesystems are those of the roles; a filesystem is listed once for each of its roles.
@@ -29,6 +32,9 @@ type Values struct {
 	// HeapBytes is the size of cleave's heap.
 	HeapBytes *uint64
 }
+
+// Finding is a sort of problem. Device is empty unless it is about a filesystem.
+type Finding struct{ Kind, Severity, Device string }
 
 // The highest number of series for things that a node can have any number of.
 // cleave_series_left_out counts the rest.

@@ -32,6 +32,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if and $v.evict (not $v.reclaim) }}{{ fail "evict needs reclaim: set both" }}{{ end -}}
 {{- if and $v.redirect (eq $v.mode "crio") }}{{ fail "mode crio changes the kubelet's endpoint, and redirect keeps it: choose one" }}{{ end -}}
 {{- $config := dict "version" 1 "mode" $v.mode "reclaim" (dict "enabled" $v.reclaim "evict" $v.evict) -}}
+{{- if $v.storageCondition }}{{ $_ := set $config "kube" (dict "storageCondition" true) }}{{ end -}}
 {{- /* The values of an older release, with --reuse-values, lack the key. */ -}}
 {{- $disks := $v.disks | default dict -}}
 {{- $roots := $v.roots -}}

@@ -22,7 +22,7 @@ const (
 	// status has the result for some seconds.
 	PressurePath = "/v1/pressure"
 	// FailuresPath (GET) looks for pods that fail for lack of space, and at the kernel's limits. The status has these
-	// Failures for some seconds.
+	// Failures for some seconds. It also has the node's health checked anew.
 	FailuresPath = "/v1/failures"
 	// HoldersPath (GET) answers with every node.Holder; a status has only the largest.
 	HoldersPath = "/v1/holders"

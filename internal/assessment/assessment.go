@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
@@ -149,6 +150,14 @@ func (d Disk) Pick(bytes, inodes uint64) uint64 {
 func (d Disk) Format(n uint64) string {
 	if d.Inodes {
 		return fmt.Sprintf("%d inodes", n)
+	}
+	return termtext.Bytes(n)
+}
+
+// Figure is [Disk.Format] without the word for inodes.
+func (d Disk) Figure(n uint64) string {
+	if d.Inodes {
+		return strconv.FormatUint(n, 10)
 	}
 	return termtext.Bytes(n)
 }

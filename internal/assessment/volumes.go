@@ -1,5 +1,7 @@
 package assessment
 
+import "github.com/cleave-cri/cleave/internal/lib/termtext"
+
 // VolumeFaults are the troubles of pods' volumes that the figures of the node's disks do not show.
 type VolumeFaults struct {
 	FullInMemory []MemoryVolume    `json:"fullInMemory,omitempty"`
@@ -15,6 +17,25 @@ type MemoryVolume struct {
 	Volume         string `json:"volume,omitempty"`
 	CapacityBytes  uint64 `json:"capacityBytes"`
 	AvailableBytes uint64 `json:"availableBytes"`
+	// SizedBy is empty while the pod's specification is not known.
+	SizedBy SizedBy `json:"sizedBy,omitempty"`
+}
+
+// SizedBy says which setting of a pod gives a memory volume its size.
+type SizedBy string
+
+// The settings.
+const (
+	BySizeLimit   SizedBy = "sizeLimit"
+	ByMemoryLimit SizedBy = "memoryLimit"
+)
+
+// Name names it for people.
+func (v MemoryVolume) Name() string {
+	if v.Volume == "" {
+		return "/dev/shm of " + termtext.Name(v.Pod)
+	}
+	return "memory volume " + termtext.Name(v.Volume) + " of " + termtext.Name(v.Pod)
 }
 
 // UnmountedVolume is a persistent volume whose data is on a disk of the node, because its own filesystem is not mounted.

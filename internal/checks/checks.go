@@ -56,9 +56,18 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		return nil, err
 	}
 	e := examination{results: results, skipped: map[string]int{}}
-	e.run(ctx, "", installedDisksChecks(ctx, cfg)...)
+	found.Config.Runtime = cfg.Runtime
+	status, err := nodeStatus(ctx, cfg, found)
+	if err != nil {
+		e.results = append(e.results, doctor.Result{Check: disksCheck, Level: doctor.Warn, Reason: "usage of the disks unknown: " + err.Error(), Remedy: "check again; `cleave status` may say more"})
+	} else {
+		e.results = append(e.results, findingResults(status, time.Now())...)
+	}
+	if status.Stopped == "" {
+		e.run(ctx, "", installedDisksChecks(ctx, cfg)...)
+	}
 	noRuntime, noCleave := "", ""
-	if e.run(ctx, "", checkRuntime(runtime, conn)) != doctor.Pass {
+	if e.runUnlessFound(ctx, checkRuntime(runtime, conn)) != doctor.Pass {
 		noRuntime = runtimes.At(runtime).Name + " is not running"
 		if unixsock.Listener(ctx, runtime) > 0 {
 			noRuntime = runtimes.At(runtime).Name + " does not answer"
@@ -127,13 +136,14 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		e.results = append(e.results, r)
 	}
 	e.run(ctx, "", doctor.Check{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }})
-	e.run(ctx, "", doctor.Check{Name: "kernel limits", Run: checkKernelLimits})
 	if cfg.Kube.Taint && cfg.Kube.TaintStyle == "" {
 		e.run(ctx, "", doctor.Check{Name: "taint", Run: func(context.Context) doctor.Result {
 			return doctor.Warned("it keeps DaemonSets away, and the Cluster Autoscaler may copy it and then add no node", "set kube.taintStyle to soft or autoscaler")
 		}})
 	}
-	e.results = append(e.results, examineRunning(ctx, socket)...)
+	if status.Logs != nil {
+		e.results = append(e.results, status.Logs.Result())
+	}
 	e.results = roomFirst(ctx, e.results, nodeAtRestart(ctx, cfg, found.Kubelet, socket, locate))
 	for _, why := range slices.Sorted(maps.Keys(e.skipped)) {
 		e.results = append(e.results, doctor.Skipped(e.skipped[why], why))
@@ -158,23 +168,17 @@ func (e *examination) run(ctx context.Context, skip string, checks ...doctor.Che
 	return doctor.Worst(results)
 }
 
-// examineRunning says which pods a running cleave holds back, and how large the logs that it has seen grow can get.
-func examineRunning(ctx context.Context, socket string) (out []doctor.Result) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	s, err := ask.FetchStatus(ctx, api.Socket(socket))
-	if err != nil {
-		return nil // another check reports a cleave that does not answer
+// runUnlessFound runs a check that a finding may have answered already. The finding then only gets its remedy, if it has no steps.
+func (e *examination) runUnlessFound(ctx context.Context, check doctor.Check) doctor.Level {
+	i := slices.IndexFunc(e.results, func(r doctor.Result) bool { return r.Check == check.Name })
+	if i < 0 {
+		return e.run(ctx, "", check)
 	}
-	for _, h := range s.HeldBack() {
-		r := doctor.Warned(h.String(), "wait, or lift the hold; `cleave timeline` shows what has led to it")
-		r.Check = "held pod"
-		out = append(out, r)
+	own := doctor.Run(ctx, []doctor.Check{check})[0]
+	if e.results[i].Remedy == moreInStatus && own.Remedy != "" {
+		e.results[i].Remedy = own.Remedy
 	}
-	if s.Logs != nil {
-		out = append(out, s.Logs.Result())
-	}
-	return out
+	return e.results[i].Level
 }
 
 // passesThrough reports whether the process on a socket is `cleave serve --passthrough`, which has no control socket to ask.

@@ -22,17 +22,12 @@ import (
 func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reader, locate locateFunc) []doctor.Result {
 	// A check that hangs is abandoned, so its result comes over a channel.
 	found := make(chan []doctor.Check, 1)
-	disks := func(s *kubelet.Settings) doctor.Check {
-		return doctor.Check{Name: "disks", Run: func(ctx context.Context) doctor.Result {
-			return checkDisks(ctx, cfg, locate, s)
-		}}
-	}
 	results := doctor.Run(ctx, []doctor.Check{{Name: "kubelet", Run: func(ctx context.Context) doctor.Result {
 		s, err := reader.Find(ctx, kubelet.Choice{Endpoints: crio.KubeletSockets(cfg), Behind: cfg.Runtime.Endpoint.Path()})
 		if err == nil {
 			s = crio.Versioned(ctx, reader, s)
 			checks := append(kubelet.Checks(s, kubeletFacts(ctx, cfg, reader, s, locate)), rightsChecks(cfg, s)...)
-			found <- append(checks, disks(&s), kubeletPodsCheck(kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}, s))
+			found <- append(checks, kubeletPodsCheck(kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}, s))
 		}
 		if errors.Is(err, kubelet.ErrNotRunning) {
 			if f, err := endpoint.Find("/"); err == nil && endpoint.Configured("/") {
@@ -45,7 +40,6 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 	case checks := <-found:
 		results = append(results, doctor.Run(ctx, checks)...)
 	default:
-		results = append(results, doctor.Run(ctx, []doctor.Check{disks(nil)})...)
 	}
 	return results
 }

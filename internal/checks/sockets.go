@@ -17,7 +17,7 @@ import (
 
 // checkRuntime checks that the runtime accepts connections, and answers on them.
 func checkRuntime(socket string, conn grpc.ClientConnInterface) doctor.Check {
-	accepts := unixsock.CheckAnswers("runtime socket", "the container runtime", socket, runtimeRemedy(socket), doctor.Fail)
+	accepts := unixsock.CheckAnswers(runtimeCheck, "the container runtime", socket, runtimeRemedy(socket), doctor.Fail)
 	return doctor.Check{Name: accepts.Name, Run: func(ctx context.Context) doctor.Result {
 		r := accepts.Run(ctx)
 		if r.Level != doctor.Pass {

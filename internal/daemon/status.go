@@ -39,8 +39,9 @@ func (p *process) describe(ctx context.Context, s *view.Status, state *node.Stat
 // values are the present values of the metrics. It does not block.
 func (p *process) values() web.Values {
 	state := p.observer.State()
-	v := p.inspector.Metrics(state, p.proxy.Counters())
-	v.Version, v.HeapBytes, v.Undone = p.opt.Version, new(footprint.Read().HeapBytes), len(p.undone(state)) > 0
+	undone := p.undone(state)
+	v := p.inspector.Metrics(state, p.proxy.Counters(), undone)
+	v.Version, v.HeapBytes, v.Undone = p.opt.Version, new(footprint.Read().HeapBytes), len(undone) > 0
 	if p.crio != nil {
 		v.Kubelet = p.crio.Status(state).Values()
 	}

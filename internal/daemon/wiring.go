@@ -12,7 +12,9 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/daemon/condition"
 	"github.com/cleave-cri/cleave/internal/daemon/reclaiming"
 	"github.com/cleave-cri/cleave/internal/evict/pins"
 	"github.com/cleave-cri/cleave/internal/evict/settle"
@@ -20,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
+	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/node/needpull"
 	"github.com/cleave-cri/cleave/internal/node/nospace"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
@@ -146,12 +149,25 @@ func (p *process) openInspector(store *snapshot.Cache) {
 	loops, onDisks := p.inspector.Loops()
 	p.loops = append(p.loops, loops...)
 	p.diskLoops = append(append(p.diskLoops, p.observer.Run), onDisks...)
+	p.diskLoops = append(p.diskLoops, p.watchHealth)
 	stateDir := ""
 	if p.lock != nil {
 		stateDir, p.diskLoops = p.cfg.StateDir, append(p.diskLoops, p.inspector.KeepHistory)
 	}
 	p.inspector.Peaks = peaks.NewWatcher(p.node, stateDir, p.log.Named("peaks"))
 	p.diskLoops = append(p.diskLoops, p.inspector.Peaks.Run)
+}
+
+// watchHealth has the node checked until ctx ends, and keeps its condition if that is asked for.
+func (p *process) watchHealth(ctx context.Context) {
+	tell := func(context.Context, finding.Findings) {}
+	if p.cfg.Kube.StorageCondition {
+		connect := func() (condition.NodeAPI, error) {
+			return kubeletapi.Connect(p.cfg.Reclaim.Kubeconfig, p.node.Settings())
+		}
+		tell = (&condition.Keeper{Connect: connect, Log: p.log.Named("health")}).Update
+	}
+	p.inspector.WatchHealth(ctx, tell)
 }
 
 // openReclaim creates reclaim and eviction, which the inspector shows.

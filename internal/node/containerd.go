@@ -39,20 +39,28 @@ type containerd struct {
 	namespace string
 }
 
-// folders reads them from the configuration in the CRI's status (containerd, internal/cri/server/status.go).
-func (c containerd) folders(ctx context.Context) (out runtimeFolders, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	status, err := runtimeapi.NewRuntimeServiceClient(c.conn).Status(ctx, &runtimeapi.StatusRequest{Verbose: true})
+// AskRuntimeDirectories reads containerd's root and state from the configuration in the CRI's status (containerd,
+// internal/cri/server/status.go). Both are empty for another runtime.
+func AskRuntimeDirectories(ctx context.Context, conn grpc.ClientConnInterface) (root, state string, _ error) {
+	status, err := runtimeapi.NewRuntimeServiceClient(conn).Status(ctx, &runtimeapi.StatusRequest{Verbose: true})
 	if err != nil {
-		return out, fmt.Errorf("ask the runtime for its folders: %w", err)
+		return "", "", fmt.Errorf("ask the runtime for its folders: %w", err)
 	}
 	var config struct {
 		Root  string `json:"containerdRootDir"`
 		State string `json:"stateDir"`
 	}
 	if json.Unmarshal([]byte(status.GetInfo()["config"]), &config) == nil && filepath.IsAbs(config.Root) && filepath.IsAbs(config.State) {
-		out.root, out.state = config.Root, filepath.Dir(config.State)
+		return config.Root, filepath.Dir(config.State), nil
+	}
+	return "", "", nil
+}
+
+func (c containerd) folders(ctx context.Context) (out runtimeFolders, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if out.root, out.state, err = AskRuntimeDirectories(ctx, c.conn); err != nil {
+		return out, err
 	}
 	if id, err := snapshot.NewStore(c.conn, c.namespace).Identity(ctx); err == nil {
 		out.pid = int(id.PID)

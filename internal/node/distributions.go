@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/pelletier/go-toml/v2"
 
@@ -80,30 +81,25 @@ func Find(ctx context.Context, cfg config.Config, fixed bool, sockets []string) 
 		f.Config.Runtime.Endpoint = config.Endpoint(orOther(ctx, socketOf(f.Kubelet, sockets, known), f.Kubelet, known))
 	}
 	socket := f.Config.Runtime.Endpoint.Path()
-	f.runtime = foldersOfProcesses(ctx, socket)
-	for _, d := range known {
-		if filepath.Dir(d.Socket) != runFolder(socket) || !exists(cmp.Or(f.runtime.root, d.Root)) {
-			continue
-		}
-		f.runtime.root, f.runtime.state = cmp.Or(f.runtime.root, d.Root), cmp.Or(f.runtime.state, d.State)
-		if d.NodeFS != "" && cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS {
-			f.Config.Filesystems.NodeFS = d.NodeFS
-		}
+	var distribution Distribution
+	f.runtime, distribution = guessFolders(ctx, socket, known)
+	if distribution.NodeFS != "" && cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS {
+		f.Config.Filesystems.NodeFS = distribution.NodeFS
 	}
-	if f.Kubelet != nil && cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS && exists(f.Kubelet.RootDir.Value) {
+	if f.Kubelet != nil && cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS && !absent(f.Kubelet.RootDir.Value) {
 		f.Config.Filesystems.NodeFS = f.Kubelet.RootDir.Value
 	}
-	if f.Kubelet != nil && cfg.Filesystems.Logs == config.Default().Filesystems.Logs && exists(f.Kubelet.PodLogsDir.Value) {
+	if f.Kubelet != nil && cfg.Filesystems.Logs == config.Default().Filesystems.Logs && !absent(f.Kubelet.PodLogsDir.Value) {
 		f.Config.Filesystems.Logs = f.Kubelet.PodLogsDir.Value
 	}
 	// Removing a kubelet or a runtime leaves its empty folder.
 	switch nodeFS := f.Config.Filesystems.NodeFS; {
-	case f.Kubelet != nil, exists(filepath.Join(nodeFS, "pods")):
-	case f.runtime.root == "" && !exists(socket) && !exists(nodeFS):
+	case f.Kubelet != nil, !absent(filepath.Join(nodeFS, "pods")):
+	case f.runtime.root == "" && absent(socket) && absent(nodeFS):
 		f.widest = OnlyDisks
 		return f, ErrNoNode
 	case fixed:
-	case exists(socket), f.runtime.root != "" && exists(filepath.Join(f.runtime.root, ondisk.Database)):
+	case !absent(socket), f.runtime.root != "" && !absent(filepath.Join(f.runtime.root, ondisk.Database)):
 		f.widest = AllDisks
 	default:
 		f.widest = OnlyDisks
@@ -111,10 +107,29 @@ func Find(ctx context.Context, cfg config.Config, fixed bool, sockets []string) 
 	return f, nil
 }
 
+// guessFolders finds the folders of the containerd at a socket without asking it, and its distribution if it has one.
+func guessFolders(ctx context.Context, socket string, known []Distribution) (runtimeFolders, Distribution) {
+	folders := foldersOfProcesses(ctx, socket)
+	for _, d := range known {
+		if filepath.Dir(d.Socket) == runFolder(socket) && !absent(cmp.Or(folders.root, d.Root)) {
+			folders.root = cmp.Or(folders.root, d.Root)
+			folders.state = cmp.Or(folders.state, d.State)
+			return folders, d
+		}
+	}
+	return folders, Distribution{}
+}
+
+// GuessRuntimeDirectories returns the root and the state of a containerd that does not answer; each is empty if nothing tells.
+func GuessRuntimeDirectories(ctx context.Context, socket string) (root, state string) {
+	folders, _ := guessFolders(ctx, socket, append(Distributions(), SystemContainerd()))
+	return folders.root, folders.state
+}
+
 // orOther returns the socket of another runtime than containerd if that is the node's, and else the one that was found.
 // The kubelet's endpoint does not settle it: in mode crio, CRI-O's socket is cleave's, or systemd holds it for cleave.
 func orOther(ctx context.Context, found string, k *kubelet.Settings, known []Distribution) string {
-	noContainerd := !exists(found) && !slices.ContainsFunc(known, func(d Distribution) bool { return exists(d.Root) })
+	noContainerd := absent(found) && !slices.ContainsFunc(known, func(d Distribution) bool { return !absent(d.Root) })
 	for _, r := range runtimes.Others() {
 		if k == nil && !exists(r.Socket) || k != nil && strings.TrimPrefix(kubelet.SocketPath(k.RuntimeEndpoint.Value), "/var") != r.Socket {
 			continue
@@ -145,9 +160,15 @@ func socketOf(k *kubelet.Settings, own []string, known []Distribution) string {
 	return config.Default().Runtime.Endpoint.Path()
 }
 
+// exists and absent are both false for a path on a disk that fails, or that this user may not search.
 func exists(path string) bool {
 	_, err := os.Stat(path)
-	return !errors.Is(err, os.ErrNotExist)
+	return err == nil
+}
+
+func absent(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
 // runFolder is the folder of a socket, with /run for /var/run.
@@ -161,17 +182,25 @@ func runFolder(socket string) string {
 // mostDescriptors bounds the search in a containerd that leaks them.
 const mostDescriptors = 20_000
 
+// DatabaseOpenIn returns the path in /proc of the descriptor by which a process has containerd's main database open, even
+// if that was deleted; empty if it has none.
+func DatabaseOpenIn(pid int) string {
+	descriptors := "/proc/" + strconv.Itoa(pid) + "/fd/"
+	for _, name := range process.NamesIn(descriptors, mostDescriptors) {
+		file, err := os.Readlink(descriptors + name)
+		if err == nil && strings.HasSuffix(strings.TrimSuffix(file, " (deleted)"), "/"+ondisk.Database) {
+			return descriptors + name
+		}
+	}
+	return ""
+}
+
 // foldersOfProcesses finds the folders of the containerd at a socket without asking it: by the database that it has
 // open, and by its shims, which outlive it.
 func foldersOfProcesses(ctx context.Context, socket string) (out runtimeFolders) {
-	if out.pid = unixsock.Listener(ctx, socket); out.pid > 0 {
-		fds := "/proc/" + strconv.Itoa(out.pid) + "/fd/"
-		for _, name := range process.NamesIn(fds, mostDescriptors) {
-			if file, err := os.Readlink(fds + name); err == nil && strings.HasSuffix(file, "/"+ondisk.Database) {
-				out.root = strings.TrimSuffix(file, "/"+ondisk.Database)
-				break
-			}
-		}
+	out.pid = unixsock.Listener(ctx, socket)
+	if file, err := os.Readlink(DatabaseOpenIn(out.pid)); err == nil && strings.HasSuffix(file, "/"+ondisk.Database) {
+		out.root = strings.TrimSuffix(file, "/"+ondisk.Database)
 	}
 	shims, _ := kubelet.Reader{}.Named(ctx, "containerd-shim-runc-v2") //nolint:errcheck // then the usual folders are tried
 	for _, pid := range shims {

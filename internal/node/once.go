@@ -79,7 +79,7 @@ func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snaps
 	}
 	once.Observer, o.once = o, once
 	if f.runtime.root != "" && !cfg.Snapshotter.Enabled() {
-		if o.surveyor.named = ondisk.SnapshotterRoot(f.runtime.root, "overlayfs"); !exists(o.surveyor.named) {
+		if o.surveyor.named = ondisk.SnapshotterRoot(f.runtime.root, "overlayfs"); absent(o.surveyor.named) {
 			o.surveyor.named = f.runtime.root
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 )
 
@@ -60,10 +61,11 @@ func (c *VolumeChecker) Check(s *State) assessment.VolumeFaults {
 
 // fullInMemory lists the memory volumes of running pods that have less than a twentieth of their space left.
 func (s *State) fullInMemory() (out []assessment.MemoryVolume) {
-	check := func(pod, volume, path string) {
+	check := func(pod, volume, path string, sizedBy func(capacityBytes uint64) assessment.SizedBy) {
 		var fs syscall.Statfs_t
 		if syscall.Statfs(s.Host.Root+path, &fs) == nil && fs.Bavail*20 < fs.Blocks && isMountpoint(s.Host.Root+path) {
-			out = append(out, assessment.MemoryVolume{Pod: pod, Volume: volume, CapacityBytes: fs.Blocks * uint64(fs.Bsize), AvailableBytes: fs.Bavail * uint64(fs.Bsize)})
+			capacity := fs.Blocks * uint64(fs.Bsize)
+			out = append(out, assessment.MemoryVolume{Pod: pod, Volume: volume, CapacityBytes: capacity, AvailableBytes: fs.Bavail * uint64(fs.Bsize), SizedBy: sizedBy(capacity)})
 		}
 	}
 	running := map[string]string{}
@@ -72,13 +74,13 @@ func (s *State) fullInMemory() (out []assessment.MemoryVolume) {
 			continue
 		}
 		if running[sandbox.UID] = sandbox.Namespace + "/" + sandbox.Name; s.Folders.Runtime.State != "" {
-			check(running[sandbox.UID], "", filepath.Join(s.Folders.Runtime.State, criFolder, "sandboxes", sandbox.ID, "shm"))
+			check(running[sandbox.UID], "", filepath.Join(s.Folders.Runtime.State, criFolder, "sandboxes", sandbox.ID, "shm"), func(uint64) assessment.SizedBy { return "" })
 		}
 	}
 	for _, p := range s.Folders.Pods {
 		for _, v := range p.Volumes {
 			if running[p.UID] != "" && v.Plugin == owners.PluginEmptyDir && s.Host.volumeMounts[v.Path].Type == "tmpfs" {
-				check(running[p.UID], v.Name, v.Path)
+				check(running[p.UID], v.Name, v.Path, func(capacity uint64) assessment.SizedBy { return s.sizedBy(p.UID, running[p.UID], v.Name, capacity) })
 			}
 		}
 	}
@@ -86,6 +88,22 @@ func (s *State) fullInMemory() (out []assessment.MemoryVolume) {
 		return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Volume, b.Volume))
 	})
 	return out
+}
+
+// sizedBy says which setting gives a memory volume of a pod its size; empty if the pod is not known.
+func (s *State) sizedBy(uid, pod, volume string, capacityBytes uint64) assessment.SizedBy {
+	namespace, name, _ := strings.Cut(pod, "/")
+	known, ok := s.KubePods.Pod(uid, namespace, name)
+	if !ok {
+		return ""
+	}
+	for _, v := range known.Pod.Volumes {
+		hasLimit := v.Name == volume && v.SizeLimit != nil && !v.SizeLimit.IsZero()
+		if hasLimit && clamp.Uint64(v.SizeLimit.Value()) <= capacityBytes {
+			return assessment.BySizeLimit
+		}
+	}
+	return assessment.ByMemoryLimit
 }
 
 // isMountpoint says whether a folder is on another filesystem than its parent.
@@ -96,7 +114,7 @@ func isMountpoint(folder string) bool {
 
 // unmounted lists the volumes with a mebibyte or more in a folder on which something should be mounted, the largest first.
 func (s *State) unmounted() (out []assessment.UnmountedVolume) {
-	missing := sync.OnceValue(s.Host.missingMounts)
+	missing := sync.OnceValue(s.Host.MissingMounts)
 	for i := range s.Ledger {
 		e := &s.Ledger[i]
 		if e.Part.Gone || e.total().Bytes < 1<<20 {
@@ -138,8 +156,8 @@ func mountpointOf(plugin, folder string) string {
 	return ""
 }
 
-// missingMounts are the mount points of /etc/fstab on which nothing is mounted, except those with the option noauto.
-func (h Host) missingMounts() (points []string) {
+// MissingMounts are the mount points of /etc/fstab on which nothing is mounted, except those with the option noauto.
+func (h Host) MissingMounts() (points []string) {
 	text, _ := os.ReadFile(h.Root + "/etc/fstab") //nolint:errcheck // not every node has one
 	for line := range strings.Lines(string(text)) {
 		f := strings.Fields(line)

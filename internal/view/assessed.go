@@ -6,6 +6,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 
@@ -31,6 +32,7 @@ type Beside struct {
 	ImagesUnwatched bool
 	Pressure        *Pressure
 	Failures        Failures
+	Health          detect.Health
 }
 
 // Facts are all facts about a node state, with some of its holders.
@@ -102,18 +104,33 @@ func (s Status) decision(d Disk) *assessment.Decision {
 
 // Disks lists each filesystem once for `kubectl cleave`, the most urgent first.
 func (s Status) Disks() []gateway.Disk {
-	out := gateway.DisksOf(s.Assessment, func(d assessment.Disk, row *gateway.Disk) {
+	rows := gateway.DisksOf(s.Assessment, func(d assessment.Disk, row *gateway.Disk) {
 		f := s.Filesystem(d.Device)
-		row.Device, row.Holds, row.Stuck = f.Label(), contents(f.Roles), f.Stuck
+		row.Holds = contents(f.Roles)
+		row.Stuck = f.Stuck
 		if h, ok := (Disk{d}).largest(s.Owners()); ok {
 			row.Largest = h.Label()
 		}
 	})
-	if len(out) > 0 {
-		out[0].Failing, out[0].HeldPods = s.RecentFailure(time.Now()) != nil || len(s.FullInMemory) > 0 || s.Proven(), len(s.HeldBack())
-		if s.Pressure != nil && !s.Pressure.Unknown {
-			out[0].DiskPressure = new(s.Pressure.on())
+	rows = gateway.WithFindings(rows, s.Detect(time.Now()))
+	for i, row := range rows {
+		if f := s.Filesystem(row.Device); len(f.Roles) > 0 {
+			rows[i].Device = f.Label()
 		}
 	}
-	return out
+	for _, d := range s.Health.Disks { // one that fails may have no figures
+		if i := slices.IndexFunc(rows, func(row gateway.Disk) bool { return row.Device == d.Device }); i >= 0 {
+			rows[i].Device = d.Source
+		}
+	}
+	if len(rows) > 0 {
+		rows[0].HeldPods = len(s.HeldBack())
+		if s.Pressure != nil && !s.Pressure.Unknown {
+			rows[0].DiskPressure = new(s.Pressure.on())
+		}
+	}
+	for _, v := range s.FullInMemory {
+		rows = append(rows, gateway.Disk{Device: "memory", Holds: v.Name(), Available: v.AvailableBytes, Capacity: v.CapacityBytes, Largest: v.Pod, Failing: true})
+	}
+	return rows
 }

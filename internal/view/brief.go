@@ -27,7 +27,7 @@ func (s Status) Brief(now time.Time) gateway.Report {
 		s.addFindings(&verdict, now)
 	}
 	if len(s.Short) == 0 { // otherwise the verdict has both
-		if commands := s.commandsAtRest(); len(commands) > 0 {
+		if commands := s.commandsAtRest(); len(commands) > 0 && len(s.Detect(now).Critical()) == 0 {
 			verdict.addLook(commands)
 		}
 		s.addLast(&verdict, now)

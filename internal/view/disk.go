@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/cleave-cri/cleave/fsstats"
@@ -23,14 +22,6 @@ func worded(all assessment.Disks) (out []Disk) {
 		out = append(out, Disk{d})
 	}
 	return out
-}
-
-// figure is an amount without the word for inodes.
-func (d Disk) figure(n uint64) string {
-	if d.Inodes {
-		return strconv.FormatUint(n, 10)
-	}
-	return termtext.Bytes(n)
 }
 
 // contents says what is on a filesystem by its roles.
@@ -64,41 +55,4 @@ func (f FilesystemStatus) name() string {
 }
 
 // In says how much is available, and below what the kubelet of a status acts.
-func (d Disk) In(s Status) string {
-	return fmt.Sprintf("%s: %s free of %s; %s", s.Filesystem(d.Device).name(), d.Format(d.Available), d.figure(d.Capacity), s.lineText(d))
-}
-
-func (s Status) lineText(d Disk) string {
-	text, kubeletFound := "the kubelet has no threshold for it", s.Kubelet.found()
-	switch marked := len(d.Marks) > 0; {
-	case s.noRuntime():
-		return "it counts as short below " + d.figure(d.Line)
-	case !kubeletFound && marked:
-		return "no kubelet was found; by default it evicts " + d.marksText()
-	case !kubeletFound:
-		text = "no kubelet was found"
-	case !d.Watched:
-		text = "the kubelet does not watch this disk"
-	case d.Assumed && !marked:
-		text = "the kubelet's thresholds are unknown"
-	case d.Assumed:
-		return "the kubelet's thresholds are unknown; by default it evicts " + d.marksText()
-	case marked:
-		return "the kubelet evicts " + d.marksText()
-	}
-	if d.Line == 0 {
-		return text
-	}
-	return text + "; it counts as short below " + d.figure(d.Line)
-}
-
-// marksText begins with the line, and names a hard threshold below a soft one too.
-func (d Disk) marksText() string {
-	text := "below " + d.figure(d.Line)
-	if soft := d.Soft(); soft != nil {
-		if text += " after " + termtext.Roughly(soft.GraceSeconds); d.Hard() != nil {
-			text += ", and at once below " + d.figure(d.Hard().Least)
-		}
-	}
-	return text
-}
+func (d Disk) In(s Status) string { return s.diskFacts().Describe(d.Disk) }

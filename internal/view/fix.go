@@ -2,6 +2,7 @@ package view
 
 import (
 	"slices"
+	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api/gateway"
@@ -17,9 +18,11 @@ func (s Status) WithPruneFlags(flags []string) Status {
 	return s
 }
 
-// WithFix fills in [Status.Fix].
+// WithFix fills in [Status.Findings] and [Status.Fix].
 func (s Status) WithFix() Status {
-	if s.Fix = nil; s.Partial() {
+	s.Findings = s.Detect(time.Now())
+	s.Fix = s.Findings.Critical().Steps()
+	if s.Partial() {
 		return s
 	}
 	n := fix.Node{
@@ -35,7 +38,7 @@ func (s Status) WithFix() Status {
 			Question: func(d fix.Disk, h node.Holder) finding.Step { return s.question(r, d, s.visible(r, h)) },
 		})
 	}
-	s.Fix = slices.Concat(n.Steps(), fix.ForFailures(s.FailingPods, s.usedUp()), s.volumeSteps(), n.Lasting())
+	s.Fix = n.With(s.Findings)
 	return s
 }
 

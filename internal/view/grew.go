@@ -78,9 +78,9 @@ func (g *Grew) write(out *termtext.Writer, now time.Time) {
 		out.Printf("GREW   not known: %s\n", g.Problem)
 	}
 	for _, f := range g.Filesystems {
-		out.Printf("GREW   %s since %s: %s", f.Name, clock(f.Since, now), change(f.Used, f.Capacity))
+		out.Printf("GREW   %s since %s: %s", f.Name, termtext.Clock(f.Since, now), change(f.Used, f.Capacity))
 		if more := f.Available.Minus(f.Least); more.Share(f.Capacity) >= 0.01 {
-			out.Printf("; fullest at %s, with %s free", clock(f.LeastAt, now), figure(f.Least, more.MostlyInodes(f.Capacity)))
+			out.Printf("; fullest at %s, with %s free", termtext.Clock(f.LeastAt, now), figure(f.Least, more.MostlyInodes(f.Capacity)))
 		}
 		out.Printf("\n")
 		table, flush := out.Table()
@@ -102,7 +102,7 @@ func (g *Grew) write(out *termtext.Writer, now time.Time) {
 	}
 	earlier := max(len(g.Evicted)-shownEvictions, 0)
 	for _, e := range g.Evicted[earlier:] {
-		out.Printf("GONE   %s %s evicted %s%s\n", clock(e.At, now), e.By, termtext.Name(e.Pod), strings.TrimSuffix(": "+termtext.Name(e.Had), ": "))
+		out.Printf("GONE   %s %s evicted %s%s\n", termtext.Clock(e.At, now), e.By, termtext.Name(e.Pod), strings.TrimSuffix(": "+termtext.Name(e.Had), ": "))
 	}
 	if earlier > 0 {
 		out.Printf("       and %d before (`cleave timeline`)\n", earlier)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
@@ -21,6 +22,20 @@ func (l *Lines) add(label string, texts ...string) {
 }
 
 func (l *Lines) addf(label, format string, args ...any) { l.add(label, fmt.Sprintf(format, args...)) }
+
+// addFindings adds findings of one kind, each with its evidence below it. Of many it counts the rest.
+func (l *Lines) addFindings(all finding.Findings) {
+	listed := all
+	if len(all) > shown+1 {
+		listed = all[:shown]
+	}
+	for _, f := range listed {
+		l.add(f.Label, append([]string{f.Summary}, f.Evidence...)...)
+	}
+	if len(listed) < len(all) {
+		l.addf("", "and %d more (--output json has all)", len(all)-len(listed))
+	}
+}
 
 // addLook adds the commands to look further with.
 func (l *Lines) addLook(commands []string) {

@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
 
 // Who did something about a full disk.
@@ -97,7 +98,7 @@ func (s Status) addLast(out *Lines, now time.Time) {
 }
 
 func (l LastAction) text(now time.Time) string {
-	return fmt.Sprintf("%s %s %s", clock(l.At, now), l.By, l.Text)
+	return fmt.Sprintf("%s %s %s", termtext.Clock(l.At, now), l.By, l.Text)
 }
 
 // InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,

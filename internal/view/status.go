@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage"
@@ -84,6 +85,10 @@ type Status struct {
 	Memory footprint.Memory `json:"memory"`
 	// Kubelet is about the node's kubelet, nil while it was not looked for.
 	Kubelet *KubeletStatus `json:"kubelet,omitempty"`
+	// Findings are the node's problems, the gravest first. They follow from the other fields: see [Status.Detect].
+	Findings finding.Findings `json:"findings,omitempty"`
+	// Health is what the last check has seen of all that a pod needs. It is fresh if [api.FailuresPath] was asked a moment ago.
+	Health detect.Health `json:"health,omitzero"`
 	// Assessment has the space and the inodes of each filesystem, the most urgent first.
 	Assessment assessment.Disks `json:"assessment,omitempty"`
 	// Pressure is nil unless [api.PressurePath] was asked a moment ago, and the kubelet has an API server.
@@ -224,6 +229,7 @@ func StatusOf(p *node.State, beside Beside, now time.Time) Status {
 	s := Status{
 		Layout: p.Layout.Kind(), Roles: p.Layout.Places, Pressure: beside.Pressure, Pods: p.Pods, Problem: p.Problem,
 		Kubelet: KubeletOf(p.Kubelet), Holders: p.Holders(), RuntimeLacks: p.Support.Lacks(), Failures: beside.Failures,
+		Health: beside.Health,
 	}
 	s.Kubelet.ImagesUnwatched = beside.ImagesUnwatched
 	for _, d := range p.Disks() {

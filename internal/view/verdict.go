@@ -4,7 +4,8 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 )
 
 const (
@@ -40,82 +41,78 @@ func (s Status) Verdict(now time.Time) (out []string) {
 // Reclaims says whether cleave deletes anything when a disk is short.
 func (s Status) Reclaims() bool { return s.Reclaim != nil && s.Mode != string(config.ModeObserve) }
 
-// addFindings says which filesystem is short, who uses it, what will be done and where to look
-// further; one line if none is even nearly full.
+// addFindings adds the findings in their order. Unless one of them says that pods fail or a disk is short, a sentence about the
+// most urgent disk comes first.
 func (s Status) addFindings(out *Lines, now time.Time) {
-	if s.Stopped != "" {
-		out.addf("STOP", "no pod can start: %s", s.Stopped)
+	findings := s.Detect(now)
+	hasSentence := len(findings.Critical()) == 0 && len(findings.Of(detect.Short)) == 0
+	if hasSentence {
+		s.addSentence(out, findings)
 	}
-	for _, what := range s.Undone {
-		out.addf("UNDONE", "%s; `cleave doctor` says how to mend it", what)
+	for len(findings) > 0 {
+		first := findings[0]
+		sameKind := findings.Where(func(f finding.Finding) bool { return f.Kind == first.Kind && f.Label == first.Label })
+		findings = findings.Where(func(f finding.Finding) bool { return f.Kind != first.Kind || f.Label != first.Label })
+		switch first.Kind {
+		case detect.Short:
+			s.addShort(out, sameKind, now)
+		case detect.Tight:
+			s.addTight(out, sameKind, hasSentence, now)
+		default:
+			out.addFindings(sameKind)
+		}
 	}
-	addHolds(out, s.HeldBack())
-	if len(s.Short) == 0 {
-		s.addEnough(out, now)
-		s.addNearlyFull(out, now)
-		s.addWarnings(out, now)
+	s.addGrowing(out)
+	if len(s.Short) > 0 {
+		s.addLast(out, now)
+	}
+}
+
+// addSentence adds one line about the filesystem that is most urgent.
+func (s Status) addSentence(out *Lines, findings finding.Findings) {
+	headlines := findings.Where(func(f finding.Finding) bool { return f.Headline != "" })
+	all := worded(s.Assessment)
+	verdict := "No disk is short."
+	switch {
+	case len(all) == 0:
+		out.addSentence("It is not known yet how full the disks are.")
 		return
+	case len(headlines) > 0:
+		verdict = headlines[0].Headline
+	case s.MeasuredAt == nil && s.Partial():
+		verdict = "Not all disks are known yet."
+	case len(s.Stuck) > 0:
+		verdict = "None of the disks that respond is short."
 	}
-	for _, short := range s.Shortages() {
+	out.addSentence(verdict + " Closest: " + all[0].In(s))
+}
+
+// addShort says of each short disk who uses it, what will be done and where to look further.
+func (s Status) addShort(out *Lines, findings finding.Findings, now time.Time) {
+	for _, found := range findings {
+		short := Disk{s.Assessment.Get(found.Device, found.Inodes)}
 		f := s.Filesystem(short.Device)
-		out.add("SHORT", short.In(s))
 		holders := s.Named(short)
+		out.add(found.Label, found.Summary)
 		s.addHolders(out, short, f, holders, now)
 		out.add("GROWS", s.causes(short)...)
 		out.add("NEXT", s.next(short, f)...)
 		out.addLook(s.commands(short, f, holders))
 	}
-	s.addFailures(out, now)
-	s.addPressure(out, now)
-	s.addNearlyFull(out, now)
-	s.addWarnings(out, now)
-	s.addLast(out, now)
 }
 
-// addEnough adds one line about the filesystem that is most urgent.
-func (s Status) addEnough(out *Lines, now time.Time) {
-	all := worded(s.Assessment)
-	if len(all) == 0 {
-		out.addSentence("It is not known yet how full the disks are.")
-		return
-	}
-	verdict := "No disk is short."
-	if s.RecentFailure(now) != nil {
-		verdict = "Calls have failed for lack of space, though no known disk is below its threshold now."
-	} else if what := s.headline(); what != "" {
-		verdict = what + ", though no known disk is below its threshold now."
-	} else if held := s.HeldBack(); len(held) > 0 {
-		verdict = "cleave holds back " + termtext.Count(len(held), "pod") + ", though no known disk is below its threshold now."
-	} else if len(s.RefusedPulls()) > 0 {
-		verdict = "An image does not fit, though no known disk is below its threshold now."
-	} else if len(s.FullInMemory) > 0 {
-		verdict = "A pod's /dev/shm or memory volume is full, though no known disk is below its threshold."
-	} else if s.MeasuredAt == nil && s.Partial() {
-		verdict = "Not all disks are known yet."
-	} else if len(s.Stuck) > 0 {
-		verdict = "None of the disks that respond is short."
-	}
-	out.addSentence(verdict + " Closest: " + all[0].In(s))
-	s.addFailures(out, now)
-	s.addPressure(out, now)
-}
-
-// addNearlyFull says who uses the disks that are described without being short.
-func (s Status) addNearlyFull(out *Lines, now time.Time) {
-	for _, r := range s.Described()[len(s.Shortages()):] {
-		if closest := s.Assessment[0]; len(s.Short) > 0 || r.Device != closest.Device || r.Inodes != closest.Inodes { // or the first line has it
-			out.add("TIGHT", r.In(s))
+// addTight says who uses the disks that are described without being short.
+func (s Status) addTight(out *Lines, findings finding.Findings, hasSentence bool, now time.Time) {
+	for _, found := range findings {
+		closest := s.Assessment[0]
+		isInSentence := hasSentence && found.Device == closest.Device && found.Inodes == closest.Inodes
+		if !isInSentence || len(*out) > 1 {
+			out.add(found.Label, found.Summary)
 		}
-		f, holders := s.Filesystem(r.Device), s.Named(r)
-		s.addHolders(out, r, f, holders, now)
-		out.addLook(s.commands(r, f, holders))
+		tight := Disk{s.Assessment.Get(found.Device, found.Inodes)}
+		f := s.Filesystem(tight.Device)
+		holders := s.Named(tight)
+		s.addHolders(out, tight, f, holders, now)
+		out.addLook(s.commands(tight, f, holders))
 	}
-}
-
-// clock is a local time, with its date if it is long ago.
-func clock(at, now time.Time) string {
-	if now.Sub(at) > 12*time.Hour {
-		return at.Local().Format("2006-01-02 15:04")
-	}
-	return at.Local().Format("15:04")
 }

@@ -85,7 +85,7 @@ func (s Status) unused(short Disk, h node.Holder) string {
 	if h.UID != "" || h.Name != node.HolderImages || sum <= short.amountOf(h)/20 {
 		return ""
 	}
-	return " (" + short.figure(min(sum, short.amountOf(h))) + " unused)"
+	return " (" + short.Figure(min(sum, short.amountOf(h))) + " unused)"
 }
 
 // mark says whether an owner's data may go.
@@ -199,7 +199,7 @@ func largest(short Disk, h node.Holder) string {
 		if size < short.amountOf(h)/20 {
 			continue
 		}
-		name := shortPath(k.Path, h.Largest[0].Path) + " " + short.figure(size)
+		name := shortPath(k.Path, h.Largest[0].Path) + " " + short.Figure(size)
 		if k.Note = cmp.Or(k.Note, keepNote(h, k.Path)); k.Note != "" {
 			name += " (" + termtext.Name(k.Note) + ")"
 		}

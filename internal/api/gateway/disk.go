@@ -1,7 +1,12 @@
 package gateway
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 )
 
 // Disk is a filesystem of a node, by space or by inodes, whichever is more urgent.
@@ -23,8 +28,7 @@ type Disk struct {
 	// ShortInSeconds is when it will be short at the rate of the last hours, Grower who grows most.
 	ShortInSeconds *float64 `json:"shortInSeconds,omitempty"`
 	Grower         string   `json:"grower,omitempty"`
-	// Stuck says that it does not answer. Failing says that calls to the runtime have just failed for
-	// lack of space, a pod waits for it, or a memory volume or a limit of the kernel is used up, and that this is the node's most urgent disk.
+	// Stuck says that it does not answer. Failing says that pods or calls fail for another reason than a shortage of this disk.
 	Stuck   bool `json:"stuck,omitempty"`
 	Failing bool `json:"failing,omitempty"`
 	// HeldPods is how many pods cleave keeps from starting on the node; only its most urgent disk has it.
@@ -37,6 +41,8 @@ type Disk struct {
 	Causes  []assessment.Cause `json:"causes,omitempty"`
 	// DiskPressure is the node's condition, if that is known; only its most urgent disk has it.
 	DiskPressure *bool `json:"diskPressure,omitempty"`
+	// Findings are those about it that have a state, the gravest first. Those about the node are with the first disk.
+	Findings finding.Findings `json:"findings,omitempty"`
 }
 
 // DisksOf lists each assessed filesystem once, the most urgent first. describe adds what an assessment does not have.
@@ -57,4 +63,24 @@ func DisksOf(all assessment.Disks, describe func(assessment.Disk, *Disk)) []Disk
 		out = append(out, row)
 	}
 	return out
+}
+
+// WithFindings gives each finding that has a state to the row of its device, and adds a row if that has none. Rows with
+// critical findings come first.
+func WithFindings(rows []Disk, findings finding.Findings) []Disk {
+	for _, f := range findings {
+		if f.State == "" {
+			continue
+		}
+		i := slices.IndexFunc(rows, func(row Disk) bool { return f.Device == "" || row.Device == f.Device })
+		if i < 0 {
+			i = len(rows)
+			rows = append(rows, Disk{Device: f.Device})
+		}
+		rows[i].Findings = append(rows[i].Findings, f)
+		// An older plugin knows only this flag.
+		rows[i].Failing = rows[i].Failing || f.Kind != detect.Short && f.Severity.Rank() <= finding.Error.Rank()
+	}
+	slices.SortStableFunc(rows, func(a, b Disk) int { return cmp.Compare(len(b.Findings.Critical()), len(a.Findings.Critical())) })
+	return rows
 }

@@ -117,5 +117,5 @@ func WithHidden(ctx context.Context, s view.Status) view.Status {
 			s.Filesystems[i].Balance = new(f.Balance.WithHidden(ctx, f.Filesystem, mounts))
 		}
 	}
-	return s.WithFix()
+	return withBeneath(s).WithFix()
 }

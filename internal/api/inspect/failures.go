@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc/logged"
+	"github.com/cleave-cri/cleave/internal/node/health"
 	"github.com/cleave-cri/cleave/internal/node/kernellimits"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/kube"
@@ -53,5 +54,6 @@ func (in *Inspector) findFailures(ctx context.Context, patience time.Duration) {
 // readFailures answers [api.FailuresPath].
 func (in *Inspector) readFailures(ctx context.Context) (any, error) {
 	in.findFailures(ctx, podsWithin)
+	in.checkHealth(ctx, health.Thorough)
 	return in.failures(), nil
 }

@@ -81,7 +81,7 @@ func TestAllFormsAgree(t *testing.T) {
 		checkOlder(t, s)
 		checkChart(t, s)
 		checkPage(t, s)
-		checkMetrics(t, s, daemon.Metrics(n.state, proxy.Counters{}))
+		checkMetrics(t, s, daemon.Metrics(n.state, proxy.Counters{}, nil))
 		n.state.History, n.state.Layout.Places = nil, n.state.Layout.Places[:4] // a kubelet knows neither
 		checkWithoutChart(t, n, daemon.statusOf(n.state))
 	})

@@ -6,6 +6,7 @@ package inspect
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc/logged"
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage/meter"
 	"github.com/cleave-cri/cleave/internal/daemon/reclaiming"
 	"github.com/cleave-cri/cleave/internal/evict/decisions"
@@ -23,8 +25,10 @@ import (
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/garbage/survey"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/balance"
+	"github.com/cleave-cri/cleave/internal/node/health"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
 	imagestore "github.com/cleave-cri/cleave/internal/node/store"
@@ -100,6 +104,10 @@ type Inspector struct {
 	limits   *recent[[]enospc.Limit]
 	causes   *recent[logged.Causes]
 	volumes  node.VolumeChecker
+	health   *health.Checker
+	checked  atomic.Pointer[detect.Health]
+	// stopped is [view.Status.Stopped] for the metrics, which may not wait for it.
+	stopped  *recent[string]
 	prunable survey.Cache
 	// estimated is prunable for the metrics: it does not ask the registries.
 	estimated  survey.Cache
@@ -123,6 +131,8 @@ func New(o Options) *Inspector {
 	in.Unpullable = unpullable.New(o.Runtime, cfg.Runtime.Namespace, func(name string) { in.Note(decisions.LostImage(time.Now(), name)) })
 	in.around = &recent[view.Surroundings]{read: in.readSurroundings, limit: adviceWait, log: o.Log, lasting: o.once}
 	in.openFailures(o.once)
+	in.health = health.New(cfg, o.Runtime, n)
+	in.stopped = &recent[string]{limit: failuresLimit, log: o.Log, read: func(ctx context.Context) string { return install.ReadDisks(cfg).Stopped(ctx) }}
 	in.openSurveys(o.Runtime)
 	return in
 }
@@ -155,9 +165,14 @@ func (in *Inspector) imagesUnwatched() bool {
 func (in *Inspector) Note(e explain.Event) { in.history.note(e) }
 
 // Metrics are the present values of the metrics about a node state and the proxy's calls. It does not block.
-func (in *Inspector) Metrics(state *node.State, calls proxy.Counters) web.Values {
+func (in *Inspector) Metrics(state *node.State, calls proxy.Counters, undone []string) web.Values {
+	s := in.assess(state)
+	s.Reclaim = in.reclaimStatus(cmp.Or(in.Reclaim.Status(), in.Passive.Corrections()))
+	s.Proxy = calls
+	s.Undone = undone
+	s.Stopped = in.stopped.current()
 	facts := metrics.Facts{
-		State: state, Assessment: in.assess(state).Assessment, Reclaim: in.reclaimStatus(cmp.Or(in.Reclaim.Status(), in.Passive.Corrections())),
+		State: state, Assessment: s.Assessment, Reclaim: s.Reclaim, Findings: s.Detect(time.Now()), Checked: !s.Health.At.IsZero(),
 		HostWriters: &in.hostWriters, KubeletEvictions: in.evicted.lastTimes(),
 		Pods: in.pods, Images: in.images.Images(), Proxy: calls,
 	}

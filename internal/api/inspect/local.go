@@ -3,6 +3,7 @@ package inspect
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,17 +12,20 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/balance"
+	"github.com/cleave-cri/cleave/internal/node/health"
 	imagestore "github.com/cleave-cri/cleave/internal/node/store"
 	"github.com/cleave-cri/cleave/internal/node/upstream"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/internal/view/largest"
 	"github.com/cleave-cri/cleave/internal/view/top"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -51,8 +55,8 @@ type local struct {
 	// stopped is why no pod could start when the command began; nil until that is known. Then asked is closed.
 	stopped atomic.Pointer[string]
 	asked   chan struct{}
-	// failuresRead is closed when the pods that fail were first looked for.
-	failuresRead chan struct{}
+	// healthRead is closed when the node's health was first checked, failuresRead when that was done with its pods known.
+	healthRead, failuresRead chan struct{}
 	// searched is closed when the first verdict is complete; search begins the work for that.
 	searched chan struct{}
 	search   func()
@@ -86,6 +90,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 			return o.Brief.Load() && len(in.assess(s).Assessment.Notable().On(device)) == 0
 		}
 	}
+	l.healthRead = make(chan struct{})
 	l.failuresRead = make(chan struct{})
 	l.in.prunable.Plan = l.planPrune
 	l.in.pressure.lasting = !o.KeepCurrent
@@ -186,11 +191,8 @@ func (l *local) findVerdict(ctx context.Context) {
 	asked := make(chan struct{})
 	go func() { defer close(asked); _, _ = l.in.readPressure(ctx) }() //nolint:errcheck // it has none, and ends with ctx
 	awaitLastEpisode := l.beginLastEpisode(ctx)
+	go l.findFailures(ctx) // ends with ctx
 	l.beginSurvey(ctx)
-	go func() { // ends with ctx
-		defer close(l.failuresRead)
-		l.in.findFailures(ctx, podsWithin-time.Since(l.in.startedAt))
-	}()
 	l.once.MeasureOnce(ctx)
 	var images sync.WaitGroup
 	listImages := sync.OnceFunc(func() {
@@ -224,8 +226,29 @@ func (l *local) findVerdict(ctx context.Context) {
 		return
 	}
 	if close(l.searched); l.opt.KeepCurrent {
-		go l.in.images.Run(ctx) // both end with ctx
+		go l.in.images.Run(ctx) // all three end with ctx
+		if !l.onlyDisks {
+			go l.in.WatchHealth(ctx, func(context.Context, finding.Findings) {})
+		}
 		l.in.watchShort(ctx)
+	}
+}
+
+// findFailures checks the node's health as soon as its directories are known, and once more if a pod turns out to wait or fail.
+func (l *local) findFailures(ctx context.Context) {
+	defer close(l.failuresRead)
+	l.in.node.WantPods(ctx, 0)
+	surveying, cancel := context.WithTimeout(ctx, failuresLimit)
+	defer cancel()
+	l.once.Survey(surveying)
+	if !l.onlyDisks {
+		l.in.checkHealth(ctx, health.Thorough)
+	}
+	close(l.healthRead)
+	l.in.findFailures(ctx, podsWithin-time.Since(l.in.startedAt))
+	mayFail := func(p *kube.Pod) bool { return p.Wait != nil || len(p.Failures) > 0 }
+	if slices.ContainsFunc(l.in.knownPods(), mayFail) || len(l.in.lastHealth().Waiting) > 0 {
+		l.in.checkHealth(ctx, health.Thorough)
 	}
 }
 
@@ -278,7 +301,7 @@ func (l *local) await(ctx context.Context) {
 	l.search()
 	for _, done := range []chan struct{}{l.searched, l.asked} {
 		for ; !closed(done) && ctx.Err() == nil; wait.For(ctx, progressEvery, done) {
-			if l.opt.Progress == nil {
+			if l.opt.Progress == nil || !closed(l.healthRead) { // it may change the first line
 				continue
 			}
 			known := l.stopped.Load() != nil && closed(l.failuresRead)

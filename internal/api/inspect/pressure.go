@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/evict/diskpressure"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -69,9 +70,14 @@ func (in *Inspector) askPressure(ctx context.Context) *view.Pressure {
 	if err != nil {
 		return &view.Pressure{Unknown: true}
 	}
-	since, err := diskpressure.Since(ctx, client)
-	if errors.Is(err, diskpressure.ErrUnset) {
+	object, err := client.NodeObject(ctx)
+	if err != nil {
+		return &view.Pressure{Unknown: true}
+	}
+	since, err := diskpressure.SinceOf(object)
+	notReady := detect.NotReadyMessage(object)
+	if errors.Is(err, diskpressure.ErrUnset) && notReady == "" {
 		return nil
 	}
-	return &view.Pressure{Since: since, Unknown: err != nil}
+	return &view.Pressure{Since: since, NotReady: notReady}
 }

@@ -24,6 +24,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 	status := func(ctx context.Context, state *node.State) view.Status {
 		s := in.status(ctx, state)
 		describe(ctx, &s, state)
+		s.Findings = s.Detect(time.Now())
 		return s
 	}
 	finder := du.NewFinder(in.node.State, in.observer.Processes, in.node.FilesystemOf)

@@ -37,7 +37,7 @@ func (in *Inspector) status(ctx context.Context, state *node.State) view.Status 
 
 // beside are the facts that this process has beside its node states.
 func (in *Inspector) beside() view.Beside {
-	return view.Beside{Decisions: cmp.Or(in.Reclaim, in.Passive).Decisions(), ImagesUnwatched: in.imagesUnwatched(), Pressure: in.pressure.current(), Failures: in.failures()}
+	return view.Beside{Decisions: cmp.Or(in.Reclaim, in.Passive).Decisions(), ImagesUnwatched: in.imagesUnwatched(), Pressure: in.pressure.current(), Failures: in.failures(), Health: in.lastHealth()}
 }
 
 // assess is the part of a status that needs nothing but those and a node state.

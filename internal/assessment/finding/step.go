@@ -37,3 +37,10 @@ type Step struct {
 	// SharedBytes and SharedInodes are the part of its gain that a plain prune has too.
 	SharedBytes, SharedInodes int64 `json:"-"`
 }
+
+func (s Step) sameAs(other Step) bool {
+	if s.Command == "" {
+		return s.Text == other.Text
+	}
+	return s.Command == other.Command
+}

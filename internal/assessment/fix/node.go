@@ -54,6 +54,18 @@ func (n Node) needy() []Target {
 	return slices.DeleteFunc(slices.Clone(n.Targets), func(t Target) bool { return !t.Short() && !t.NearlyFull() && !t.PullFails })
 }
 
+// With returns all lines of FIX. Commands that let pods start again come first, then those that make room, then the other
+// steps of the findings, and last what keeps the disks from filling again.
+func (n Node) With(findings finding.Findings) []finding.Step {
+	room, urgent := n.Steps(), findings.Critical().Steps()
+	if len(room) > 0 {
+		urgent = slices.DeleteFunc(urgent, func(s finding.Step) bool { return s.Command == "" })
+	}
+	others := findings.Steps()
+	others = slices.DeleteFunc(others, func(s finding.Step) bool { return slices.Contains(urgent, s) })
+	return slices.Concat(urgent, room, others, n.Lasting())
+}
+
 // Steps are the lines of FIX that make room.
 func (n Node) Steps() (out []finding.Step) {
 	targets := n.needy()

@@ -134,7 +134,7 @@ func publish(ctx context.Context, node Node) (tainted bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	if since, err := sinceOf(object); err != nil || since != nil {
+	if since, err := SinceOf(object); err != nil || since != nil {
 		return err == nil && slices.ContainsFunc(object.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure }), err
 	}
 	return false, node.PatchCondition(ctx, corev1.NodeCondition{

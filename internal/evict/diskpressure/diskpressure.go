@@ -75,10 +75,11 @@ func Since(ctx context.Context, client *kube.Client) (*time.Time, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sinceOf(object)
+	return SinceOf(object)
 }
 
-func sinceOf(object *corev1.Node) (*time.Time, error) {
+// SinceOf is [Since] for a node that was read.
+func SinceOf(object *corev1.Node) (*time.Time, error) {
 	for _, c := range object.Status.Conditions {
 		switch {
 		case c.Type != corev1.NodeDiskPressure:

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
+	"time"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -237,3 +238,11 @@ var rpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
 // WithoutRPC removes gRPC's prefix from the errors in a text, which kubelets and older cleaves pass on as they are.
 func WithoutRPC(text string) string { return rpcPrefix.ReplaceAllString(text, "") }
+
+// Clock is a local time, with its date if it is long ago.
+func Clock(at, now time.Time) string {
+	if now.Sub(at) > 12*time.Hour {
+		return at.Local().Format("2006-01-02 15:04")
+	}
+	return at.Local().Format("15:04")
+}

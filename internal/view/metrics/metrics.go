@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/assessment/episode"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage/meter"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
@@ -26,6 +27,9 @@ import (
 type Facts struct {
 	State      *node.State
 	Assessment assessment.Disks
+	Findings   finding.Findings
+	// Checked says that the node's health was checked at least once.
+	Checked bool
 	// Reclaim is nil where cleave neither reclaims nor corrects the kubelet's evictions.
 	Reclaim *view.ReclaimStatus
 	// Prunable is what a prune would free, by device.
@@ -51,6 +55,10 @@ func Values(facts Facts, now time.Time) web.Values {
 			v.Filesystems[i].HostWriter = &web.HostWriter{Name: w.Name, Path: w.Path, Bytes: w.Bytes}
 		}
 	}
+	v.Findings = findingValues(facts.Findings)
+	if facts.Checked {
+		v.StorageBroken = new(len(facts.Findings.Broken()) > 0)
+	}
 	v.Containers, v.Pods = ownerValues(p)
 	v.Workloads = facts.Pods.Metrics(p)
 	v.Images = imageValues(facts.Images)
@@ -63,6 +71,15 @@ func Values(facts Facts, now time.Time) web.Values {
 		v.Reclaim = reclaimValues(facts.Reclaim, now)
 	}
 	return v
+}
+
+// findingValues counts the findings of each kind, severity and device.
+func findingValues(all finding.Findings) map[web.Finding]int {
+	counts := map[web.Finding]int{}
+	for _, f := range all {
+		counts[web.Finding{Kind: string(f.Kind), Severity: string(f.Severity), Device: f.Device}]++
+	}
+	return counts
 }
 
 // filesystemValues are the filesystems of a node state, each once for each of its roles.

@@ -47,6 +47,39 @@ func Verify(path string) (err error) {
 	return nil
 }
 
+// VerifyUnlocked is [Verify] for the database of another program, which a lock would keep from starting. If that program
+// writes meanwhile, nothing is concluded, and the result is nil.
+func VerifyUnlocked(path string) (err error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return fmt.Errorf("verify the database: %w", err)
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	before, sizeBefore, err := headOf(f)
+	if err != nil || sizeBefore == 0 { // bbolt makes a new database in an empty file
+		return err
+	}
+	verdict := verify(f, sizeBefore)
+	after, sizeAfter, err := headOf(f)
+	if err != nil || sizeBefore != sizeAfter || !bytes.Equal(before, after) {
+		return err
+	}
+	return verdict
+}
+
+// headOf returns the first two pages, one of which each transaction writes last, and the size of the file.
+func headOf(f *os.File) (head []byte, sizeBytes int64, _ error) {
+	head = make([]byte, 2*os.Getpagesize())
+	if _, err := f.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+		return nil, 0, err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, 0, err
+	}
+	return head, info.Size(), nil
+}
+
 const (
 	pageHeaderBytes = 16 // id, flags, count, overflow
 	elementBytes    = 16 // of a branch and of a leaf

@@ -4,6 +4,7 @@ package logged
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -55,7 +56,7 @@ func Read(ctx context.Context, pods []*kube.Pod, logs string, k *kubelet.Setting
 			switch {
 			case f.Lacks != "" || !f.Current(time.Now()) || ctx.Err() != nil:
 			case f.Stage == enospc.Run:
-				causes[attemptOf(p, f)] = enospc.InOutput(tail(logs, fmt.Sprintf("%s_%s_%s/%s/%d.log", p.Namespace, p.Name, p.UID, f.Container, f.Attempt)))
+				causes[attemptOf(p, f)] = enospc.InOutput(Output(logs, p, f))
 			default:
 				waiting = true
 			}
@@ -85,6 +86,11 @@ func (c Causes) Failures(pods []*kube.Pod, now time.Time) []enospc.Failure {
 		}
 	}
 	return slices.Concat(byProof[true], byProof[false])
+}
+
+// Output is the end of the log of the run that has failed. logs is the folder of the pods' logs.
+func Output(logs string, p *kube.Pod, f enospc.Failure) string {
+	return tail(logs, fmt.Sprintf("%s_%s_%s/%s/%d.log", p.Namespace, p.Name, p.UID, f.Container, f.Attempt))
 }
 
 // tail is the end of a file below a folder. A pod that mounts that folder can put links and FIFOs there.
@@ -128,29 +134,52 @@ var (
 	syncError = regexp.MustCompile(`^(?:E\d{4} [^"]*\] |\{"ts":[^{]*"msg":)"Error syncing pod, skipping"`)
 	errValue  = regexp.MustCompile(`(?: err=|,"err":)` + quoted)
 	uidValue  = regexp.MustCompile(`(?: podUID=|,"podUID":)"([\w-]+)"`)
+	podValue  = regexp.MustCompile(` pod="([\w./-]+)"|,"pod":\{"name":"([\w.-]+)","namespace":"([\w-]+)"`)
 	step      = regexp.MustCompile(`with (CreatePodSandboxError|ErrImagePull): ` + quoted)
 )
+
+// SyncError is a line with which the kubelet gives up on a pod for now.
+type SyncError struct {
+	// Pod is namespace/name.
+	UID, Pod string
+	Stage    enospc.Stage
+	Message  string
+}
+
+// ParseSyncError reads a line of the kubelet's log. ok is false for any other line.
+func ParseSyncError(line string) (e SyncError, ok bool) {
+	if !syncError.MatchString(line) {
+		return e, false
+	}
+	value, uid := errValue.FindStringSubmatch(line), uidValue.FindStringSubmatch(line)
+	if value == nil || uid == nil {
+		return e, false
+	}
+	e = SyncError{UID: uid[1], Stage: enospc.Sandbox, Message: unquote(value[1])}
+	if pod := podValue.FindStringSubmatch(line); pod != nil {
+		e.Pod = cmp.Or(pod[1], pod[3]+"/"+pod[2])
+	}
+	if inner := step.FindStringSubmatch(e.Message); inner != nil {
+		e.Message = unquote(inner[2])
+		if inner[1] == "ErrImagePull" {
+			e.Stage = enospc.Pull
+		}
+	}
+	return e, true
+}
 
 // scan notes the last cause for each pod and stage, from lines with the newest first.
 func (c Causes) scan(journal io.Reader) {
 	lines := bufio.NewScanner(io.LimitReader(journal, journalBytes))
 	lines.Buffer(nil, journalBytes)
 	for lines.Scan() {
-		if !syncError.Match(lines.Bytes()) {
+		line, ok := ParseSyncError(lines.Text())
+		if !ok {
 			continue
 		}
-		value, uid := errValue.FindStringSubmatch(lines.Text()), uidValue.FindStringSubmatch(lines.Text())
-		if value == nil || uid == nil {
-			continue
-		}
-		message, at := unquote(value[1]), attempt{uid: strings.Clone(uid[1]), stage: enospc.Sandbox}
-		if inner := step.FindStringSubmatch(message); inner != nil {
-			if message = unquote(inner[2]); inner[1] == "ErrImagePull" {
-				at.stage = enospc.Pull
-			}
-		}
+		at := attempt{uid: strings.Clone(line.UID), stage: line.Stage}
 		if _, newer := c[at]; !newer {
-			c[at] = enospc.InError(message)
+			c[at] = enospc.InError(line.Message)
 		}
 	}
 }

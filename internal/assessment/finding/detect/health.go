@@ -1,0 +1,143 @@
+package detect
+
+import (
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
+)
+
+// Health is what a check has seen of all that a pod needs to start and to write.
+type Health struct {
+	// At is zero if the node was not checked.
+	At time.Time `json:"at,omitzero"`
+	// Node is the node's name.
+	Node string `json:"node,omitempty"`
+	// Disks and Directories list only those with a fault.
+	Disks       []DiskFault      `json:"disks,omitempty"`
+	Directories []DirectoryFault `json:"directories,omitempty"`
+	// NotMounted are the mount points in /etc/fstab that would hold a directory of the node, and have no mount.
+	NotMounted []string `json:"notMounted,omitempty"`
+	// Freeze is nil unless the kubelet or the runtime waits for a frozen filesystem.
+	Freeze  *Freeze `json:"freeze,omitempty"`
+	Runtime Runtime `json:"runtime"`
+	Kubelet Service `json:"kubelet"`
+	// Waiting are the pods that have not started.
+	Waiting []podstart.Wait `json:"waiting,omitempty"`
+	// LastStart is when the newest running container was created.
+	LastStart time.Time `json:"lastStart,omitzero"`
+}
+
+// DiskFault is what is wrong with a filesystem or its device.
+type DiskFault struct {
+	Device     string `json:"device"`
+	Source     string `json:"source"`
+	Type       string `json:"type"`
+	Mountpoint string `json:"mountpoint"`
+	// Essential says that every pod needs it.
+	Essential bool `json:"essential,omitempty"`
+	// Gone says that the kernel no longer has its device.
+	Gone bool `json:"gone,omitempty"`
+	// IOError is the error with which it answers.
+	IOError string `json:"ioError,omitempty"`
+	// ReadOnly is about the filesystem, not one mount of it. AfterError says that the kernel is known to have made it so.
+	ReadOnly   bool `json:"readOnly,omitempty"`
+	AfterError bool `json:"afterError,omitempty"`
+	// Errors is how many the filesystem has recorded since it was last checked, and LastError when the newest was.
+	Errors    int       `json:"errors,omitempty"`
+	LastError time.Time `json:"lastError,omitzero"`
+	// SilentSince is since when it has completed no request, though it has some.
+	SilentSince time.Time `json:"silentSince,omitzero"`
+	// KernelLog is the kernel's newest error about it.
+	KernelLog string `json:"kernelLog,omitempty"`
+}
+
+// DirectoryFault is a directory in which the kubelet or the runtime can't create files.
+type DirectoryFault struct {
+	Path string `json:"path"`
+	// Device and Mountpoint say where it is.
+	Device     string   `json:"device,omitempty"`
+	Mountpoint string   `json:"mountpoint,omitempty"`
+	Obstacle   Obstacle `json:"obstacle"`
+}
+
+// Obstacle says why no file can be created in a directory.
+type Obstacle string
+
+// The obstacles.
+const (
+	Missing       Obstacle = "is missing"
+	BrokenLink    Obstacle = "is a link that leads nowhere"
+	NotDirectory  Obstacle = "is not a directory"
+	Immutable     Obstacle = "is immutable"
+	ReadOnlyMount Obstacle = "is mounted read-only"
+)
+
+// Freeze is a process that waits for a frozen filesystem.
+type Freeze struct {
+	Process string `json:"process"`
+	// Mountpoints are the filesystems that it may be. Device is set if there is only one.
+	Mountpoints []string `json:"mountpoints"`
+	Device      string   `json:"device,omitempty"`
+}
+
+// Service is the runtime or the kubelet.
+type Service struct {
+	// Unit is its systemd unit; empty if that is not known.
+	Unit string `json:"unit,omitempty"`
+	// Down says how it fails, such as "is not running"; empty if it works.
+	Down string `json:"down,omitempty"`
+	// Error is its newest error, while it is down.
+	Error string `json:"error,omitempty"`
+}
+
+// Runtime is the container runtime.
+type Runtime struct {
+	Service
+	Name string `json:"name,omitempty"`
+	// Root is containerd's root directory; empty for another runtime.
+	Root string `json:"root,omitempty"`
+	// Split says that cleave's install has mounts in Root.
+	Split bool `json:"split,omitempty"`
+	// SilentSnapshotter names the configured snapshotter and its socket, if it does not answer.
+	SilentSnapshotter string `json:"silentSnapshotter,omitempty"`
+	// Damage is nil unless one of its databases is damaged.
+	Damage *Damage `json:"damage,omitempty"`
+	// Replaced is nil unless the database that it has open is no longer the one in Root.
+	Replaced *Replaced `json:"replaced,omitempty"`
+	// Beneath is nil unless a mount hides an earlier store at Root.
+	Beneath *Beneath `json:"beneath,omitempty"`
+	// Lost are the containers that run, and that it does not list.
+	Lost []LostContainer `json:"lost,omitempty"`
+}
+
+// Damage is a database whose pages are inconsistent.
+type Damage struct {
+	Path   string `json:"path"`
+	Device string `json:"device,omitempty"`
+	Reason string `json:"reason"`
+}
+
+// Replaced says what has become of the database that containerd has open.
+type Replaced struct {
+	// Mountpoint is that of the mount that covers it; empty if it was deleted or moved.
+	Mountpoint string `json:"mountpoint,omitempty"`
+	// OpenAs is the kernel's name for it.
+	OpenAs string `json:"openAs"`
+}
+
+// Beneath is a mount that hides a store.
+type Beneath struct {
+	Mountpoint string `json:"mountpoint"`
+	// Parent is the mount point of the filesystem that has the store.
+	Parent string `json:"parent"`
+}
+
+// LostContainer is a container or sandbox that runs without the runtime knowing it.
+type LostContainer struct {
+	ID  string `json:"id"`
+	PID int    `json:"pid"`
+	// Name is namespace/pod, and for a container /name; empty if it is not known.
+	Name string `json:"name,omitempty"`
+	// Replaced says that the runtime has made another container of that name since.
+	Replaced bool `json:"replaced,omitempty"`
+}

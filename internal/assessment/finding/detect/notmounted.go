@@ -1,0 +1,35 @@
+package detect
+
+import (
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+)
+
+// NotMounted is a disk that /etc/fstab has for a directory of the node, and that is not mounted.
+const NotMounted finding.Kind = "not-mounted"
+
+func notMounted(facts Facts) (found []finding.Finding) {
+	health := facts.Health
+	for _, mountpoint := range health.NotMounted {
+		what := "nothing is mounted on " + termtext.Name(mountpoint) + ", though /etc/fstab has a disk for it"
+		f := finding.Finding{Severity: finding.Warning, Label: "BROKEN", State: "NOT MOUNTED", Summary: what + ": its files go to the disk below"}
+		f.Headline = "No disk is short, but one is not mounted."
+		if symptoms := health.symptoms(); len(symptoms) > 0 {
+			f = stop("NOT MOUNTED", what)
+			f.Evidence = symptoms
+		}
+		step := finding.Step{
+			Command: "mount " + shell.Quote(mountpoint) + " && systemctl reboot", Risk: finding.Disruptive,
+			Text: "starts all pods anew on that disk; drain the node first. If the disk is gone for good, take it out of /etc/fstab",
+		}
+		if health.Runtime.Down != "" {
+			step.Command = "mount " + shell.Quote(mountpoint) + " && systemctl restart " + health.Runtime.units()
+			step.Risk = finding.Safe
+			step.Text = "if that fails, attach the disk, or take it out of /etc/fstab"
+		}
+		f.Steps = []finding.Step{step}
+		found = append(found, f)
+	}
+	return found
+}

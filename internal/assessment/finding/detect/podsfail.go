@@ -1,0 +1,129 @@
+package detect
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
+	"github.com/cleave-cri/cleave/internal/lib/shell"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+)
+
+// PodsFail are pods that can't start, for a cause that may be the node's and that no other finding names.
+const PodsFail finding.Kind = "pods-fail"
+
+// PodsWait are pods that can't start for what their own specifications name, or that have waited long without an error.
+const PodsWait finding.Kind = "pods-wait"
+
+// longWait is after how long a pod without an error is named. The kubelet gives up a call to the runtime after the same time.
+const longWait = 2 * time.Minute
+
+// podsFail is the symptom itself, so an error that cleave has never seen still ends up here.
+func podsFail(facts Facts) (found []finding.Finding) {
+	for _, group := range []struct {
+		cause podstart.Cause
+		why   string
+	}{
+		{podstart.Storage, ", for an error of storage"},
+		{podstart.Image, ": an image on the node is damaged, or is for another processor"},
+		{podstart.Unknown, ", for a cause that cleave does not know"},
+		{podstart.Network, ": the network or a registry fails, which is no matter of storage"},
+	} {
+		waits := facts.notOnPurpose(facts.Health.waitingFor(group.cause))
+		if len(waits) == 0 {
+			continue
+		}
+		newest := waits[0]
+		f := finding.Finding{Severity: finding.Critical, Label: "STOP", State: "PODS FAIL", Summary: cantStart(waits) + group.why}
+		f.Evidence = said(termtext.Name(newest.Pod), newest.Error)
+		f.Steps = facts.stepsFor(newest)
+		if group.cause == podstart.Network {
+			f.Summary += ": " + f.Evidence[0]
+			f.Evidence = nil
+		}
+		othersStart := facts.Health.LastStart.After(newest.Since.Add(longWait))
+		isStorage := group.cause == podstart.Storage || group.cause == podstart.Image
+		switch {
+		case othersStart && !isStorage:
+			f = notFirst(f, finding.Warning, waits)
+		case othersStart, len(facts.Disks.Short()) > 0:
+			f = notFirst(f, finding.Error, waits)
+		}
+		found = append(found, f)
+	}
+	return found
+}
+
+// notFirst makes a finding about some pods one that follows those about disks.
+func notFirst(f finding.Finding, severity finding.Severity, waits []podstart.Wait) finding.Finding {
+	f.Severity = severity
+	f.Label = "FAILED"
+	f.Headline = "No disk is short, but " + cantStart(waits) + "."
+	if severity == finding.Warning {
+		f.State = ""
+		f.Steps = nil
+	}
+	return f
+}
+
+func podsWait(facts Facts) (found []finding.Finding) {
+	if waits := facts.notOnPurpose(facts.Health.waitingFor(podstart.Specification)); len(waits) > 0 {
+		f := finding.Finding{Summary: cantStart(waits) + " for what its specification names: " + said(termtext.Name(waits[0].Pod), waits[0].Error)[0]}
+		found = append(found, notFirst(f, finding.Warning, waits))
+	}
+	isRecent := func(w podstart.Wait) bool { return facts.Now.Sub(w.Since) < longWait }
+	if waits := slices.DeleteFunc(facts.notOnPurpose(facts.Health.waitingFor(podstart.NoError)), isRecent); len(waits) > 0 {
+		waited := termtext.Roughly(facts.Now.Sub(waits[0].Since).Seconds())
+		f := finding.Finding{Summary: termtext.Name(waits[0].Pod) + " has waited for " + waited + " without an error; its image or a volume may be slow"}
+		found = append(found, notFirst(f, finding.Warning, waits))
+	}
+	return found
+}
+
+func cantStart(waits []podstart.Wait) string {
+	if len(waits) == 1 {
+		return "a pod can't start"
+	}
+	return termtext.Count(len(waits), "pod") + " can't start"
+}
+
+// notOnPurpose leaves out the pods that have findings of their own: cleave holds them back, or they lack space.
+func (f Facts) notOnPurpose(waits []podstart.Wait) []podstart.Wait {
+	return slices.DeleteFunc(waits, func(w podstart.Wait) bool {
+		isHeld := slices.ContainsFunc(f.Held, func(h assessment.Hold) bool { return h.Pod.String() == w.Pod })
+		lacksSpace := slices.ContainsFunc(f.FailingPods, func(p enospc.Failure) bool { return p.Namespace+"/"+p.Pod == w.Pod })
+		return isHeld || lacksSpace
+	})
+}
+
+func (f Facts) stepsFor(wait podstart.Wait) (steps []finding.Step) {
+	runtime := f.Health.Runtime
+	cause := wait.Cause()
+	if cause == podstart.Network {
+		return nil
+	}
+	namespace, name, _ := strings.Cut(wait.Pod, "/")
+	steps = append(steps, finding.Step{
+		Command: "kubectl describe pod " + shell.Quote(name) + " -n " + shell.Quote(namespace), Risk: finding.Ask, Text: "shows all of its errors",
+	})
+	if cause == podstart.Image && wait.Image != "" {
+		steps = append(steps, finding.Step{
+			Command: "crictl rmi " + shell.Quote(wait.Image), Risk: finding.Lossy,
+			Text: "has the image pulled anew: check first that its registry has it. Delete its pods too, since their containers keep its layers",
+		})
+	}
+	if cause != podstart.Unknown && runtime.Root != "" && concernsStore.MatchString(wait.Error) {
+		reset := runtime.resetStore(f.Now)
+		reset.Text = "if nothing else helps: " + reset.Text
+		steps = append(steps, reset)
+	}
+	return steps
+}
+
+// concernsStore matches the errors that come from containerd's own records, and not from a volume.
+var concernsStore = regexp.MustCompile(`(?i)snapshot|content digest|blob |\bbolt|invalid database`)

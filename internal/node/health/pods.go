@@ -1,0 +1,183 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/enospc/logged"
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/kube"
+)
+
+// retryWithin is the longest pause after which the kubelet tries again to start a pod. An older error is over.
+const retryWithin = 6 * time.Minute
+
+// suspects are the pods that have a directory and no running container, as routine checks remember them.
+type suspects struct {
+	// since has the time at which each was first seen so, by UID.
+	since map[string]time.Time
+	// errors are those of the last reading of the kubelet's log, by UID.
+	errors map[string]startError
+	readAt time.Time
+}
+
+// startError is the newest error of the kubelet about a pod.
+type startError struct {
+	pod, text string
+	// first and last are the times of its oldest and newest error.
+	first, last time.Time
+}
+
+// findWaitingPods lists the pods that have not started. Their status has the errors of containers. Those of sandboxes and
+// volumes are only in the kubelet's log, which also serves where the pods are unknown.
+func (k *check) findWaitingPods(ctx context.Context) {
+	for _, c := range k.state.Workloads.Containers {
+		if c.Running && c.CreatedAt.After(k.found.LastStart) {
+			k.found.LastStart = c.CreatedAt
+		}
+	}
+	if k.kubelet == nil {
+		return
+	}
+	known := k.node.Pods().All()
+	if k.needsLog(known) {
+		k.suspects.errors = startErrors(k.journal(ctx, fmt.Sprint("_PID=", k.kubelet.PID)), time.Now())
+		k.suspects.readAt = time.Now()
+	}
+	if len(known) == 0 {
+		k.found.Waiting = k.waitingByLog()
+		return
+	}
+	for _, p := range known {
+		if wait := k.waitOf(ctx, p.Pod); wait != nil {
+			k.found.Waiting = append(k.found.Waiting, *wait)
+		}
+	}
+}
+
+// needsLog reports whether the kubelet's log may have an error that is not known otherwise.
+func (k *check) needsLog(known []kube.Known) bool {
+	hasSuspect := k.updateSuspects()
+	switch {
+	case k.depth == Routine && time.Since(k.suspects.readAt) < logRest:
+		return false
+	case len(known) > 0:
+		return slices.ContainsFunc(known, func(p kube.Known) bool { return p.Pod.Wait != nil && p.Pod.Wait.Error == "" })
+	}
+	return k.depth == Thorough || hasSuspect
+}
+
+// updateSuspects reports whether a pod without a running container is new, or is known to fail.
+func (k *check) updateSuspects() (found bool) {
+	before := k.suspects.since
+	k.suspects.since = map[string]time.Time{}
+	for _, pod := range k.state.Folders.Pods {
+		if k.runs(pod.UID) {
+			continue
+		}
+		since, wasSuspect := before[pod.UID]
+		if !wasSuspect {
+			since = time.Now()
+		}
+		k.suspects.since[pod.UID] = since
+		isNew := wasSuspect && time.Since(since) < retryWithin // most pods have started by the second check
+		found = found || isNew || k.suspects.errors[pod.UID].text != ""
+	}
+	return found
+}
+
+func (k *check) runs(uid string) bool {
+	return slices.ContainsFunc(k.state.Workloads.Of(uid).Containers, func(c node.Container) bool { return c.Running })
+}
+
+// waitOf completes what a pod's status says; nil if the pod does not wait.
+func (k *check) waitOf(ctx context.Context, pod *kube.Pod) *podstart.Wait {
+	if pod.Wait == nil {
+		return k.failedExec(ctx, pod)
+	}
+	wait := *pod.Wait
+	if logged, ok := k.currentError(pod.UID); ok && wait.Error == "" {
+		wait.Error = logged.text
+	}
+	return &wait
+}
+
+// execError matches the only line in the log of a container whose program the kernel has refused to run.
+var execError = regexp.MustCompile(`^\S+ stderr F (exec \S+: (?:exec format error|input/output error))\n$`)
+
+// failedExec returns the wait of a pod whose container has ended before its program began. runc reports that as an exit.
+func (k *check) failedExec(ctx context.Context, pod *kube.Pod) *podstart.Wait {
+	logs := cmp.Or(k.state.Folders.LogRoot, k.cfg.Filesystems.Logs)
+	for _, f := range pod.Failures {
+		if k.depth == Routine || f.Stage != enospc.Run || f.Restarted || time.Since(f.EndedAt) > retryWithin {
+			continue
+		}
+		output, _ := probe(ctx, &k.probes, "pod's log", func() (string, error) { return logged.Output(logs, pod, f), nil }) //nolint:errcheck // then it says nothing
+		if match := execError.FindStringSubmatch(output); match != nil {
+			return &podstart.Wait{Pod: pod.String(), Image: f.Image, Since: f.EndedAt, Error: match[1]}
+		}
+	}
+	return nil
+}
+
+// waitingByLog goes by the kubelet's errors alone. A pod without a directory was deleted, unless its error is brand new.
+func (k *check) waitingByLog() (waits []podstart.Wait) {
+	const brandNew = 30 * time.Second
+	for _, uid := range slices.Sorted(maps.Keys(k.suspects.errors)) {
+		logged, isCurrent := k.currentError(uid)
+		_, isSuspect := k.suspects.since[uid]
+		cantMakeDirectory := strings.Contains(logged.text, "mkdir") && time.Since(logged.last) < brandNew
+		if isCurrent && !k.runs(uid) && (isSuspect || cantMakeDirectory) {
+			waits = append(waits, podstart.Wait{Pod: logged.pod, Since: logged.first, Error: logged.text})
+		}
+	}
+	return waits
+}
+
+// currentError returns a pod's newest error, unless the pod has come further since.
+func (k *check) currentError(uid string) (_ startError, ok bool) {
+	logged, ok := k.suspects.errors[uid]
+	own := k.state.Workloads.Of(uid)
+	hasNewSandbox := slices.ContainsFunc(own.Sandboxes, func(s node.Sandbox) bool { return s.Ready && s.CreatedAt.After(logged.last) })
+	hasNewContainer := slices.ContainsFunc(own.Containers, func(c node.Container) bool { return c.CreatedAt.After(logged.last) })
+	return logged, ok && time.Since(logged.last) < retryWithin && !hasNewSandbox && !hasNewContainer
+}
+
+var (
+	// volumeError matches the line for a volume that can't be set up (pkg/volume/util/nestedpendingoperations).
+	volumeError = regexp.MustCompile(`^E\d{4} [^\]]*nestedpendingoperations[^\]]*\] .* Error: (MountVolume\..* pod "([^"]+)" \(UID: "([\w-]+)"\).*)`)
+	// notOfStart matches the errors that come after a start, or that only repeat that the kubelet waits.
+	notOfStart = regexp.MustCompile(`CrashLoopBackOff|^back-off \S+ restarting|"Kill(Container|PodSandbox)"|^unmounted volumes=|context canceled$`)
+)
+
+// startErrors reads the kubelet's lines, the newest first, and returns the errors of the last minutes by the pods' UIDs.
+func startErrors(journal string, now time.Time) map[string]startError {
+	all := map[string]startError{}
+	for at, message := range messages(journal) {
+		if now.Sub(at) > retryWithin {
+			break
+		}
+		line, ok := logged.ParseSyncError(message)
+		if match := volumeError.FindStringSubmatch(message); match != nil {
+			line, ok = logged.SyncError{UID: match[3], Pod: match[2], Message: match[1]}, true
+		}
+		if !ok || notOfStart.MatchString(line.Message) {
+			continue
+		}
+		e, hasNewer := all[line.UID]
+		if !hasNewer {
+			e = startError{pod: strings.Clone(line.Pod), text: strings.Clone(line.Message), last: at}
+		}
+		e.first = at
+		all[strings.Clone(line.UID)] = e
+	}
+	return all
+}

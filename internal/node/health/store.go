@@ -1,0 +1,114 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/blocks"
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/snapshot/ondisk"
+	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
+)
+
+// checkStore looks at containerd's databases: whether it still has the right one open and, if something fails, whether they are whole.
+func (k *check) checkStore(ctx context.Context) {
+	if k.runtime.root == "" {
+		return
+	}
+	found := &k.found.Runtime
+	found.Replaced = k.replacedDatabase(ctx)
+	if found.Down != "" || k.anyPodFails(podstart.Storage, podstart.Image, podstart.Unknown) {
+		found.Damage = k.damagedDatabase(ctx)
+	}
+	root := k.runtime.root
+	if k.anyPodFails(podstart.SandboxImage) {
+		found.Beneath, _ = probe(ctx, &k.probes, "beneath", func() (*detect.Beneath, error) { return StoreBeneath(root), nil }) //nolint:errcheck // then none is known
+	}
+}
+
+func (k *check) anyPodFails(causes ...podstart.Cause) bool {
+	return slices.ContainsFunc(k.found.Waiting, func(w podstart.Wait) bool { return slices.Contains(causes, w.Cause()) })
+}
+
+func (k *check) damagedDatabase(ctx context.Context) *detect.Damage {
+	databases := []string{filepath.Join(k.runtime.root, ondisk.Database)}
+	if !k.cfg.Snapshotter.Enabled() {
+		databases = append(databases, filepath.Join(ondisk.SnapshotterRoot(k.runtime.root, ondisk.Overlay), "metadata.db"))
+	}
+	for _, path := range databases {
+		_, err := probe(ctx, &k.probes, path, func() (none struct{}, _ error) { return none, boltfile.VerifyUnlocked(path) })
+		if errors.Is(err, boltfile.ErrDamaged) {
+			reason := strings.Replace(err.Error(), boltfile.ErrDamaged.Error()+": ", "", 1)
+			return &detect.Damage{Path: path, Device: k.mounts.Of(path).Device.String(), Reason: reason}
+		}
+	}
+	return nil
+}
+
+// replacedDatabase compares the file that containerd has open with the one at its path.
+func (k *check) replacedDatabase(ctx context.Context) *detect.Replaced {
+	r := &k.runtime
+	if r.pid == 0 {
+		return nil
+	}
+	if r.database == "" {
+		r.database = node.DatabaseOpenIn(r.pid)
+	}
+	descriptor, root, path, mounts := r.database, rootOf(r.pid), filepath.Join(r.root, ondisk.Database), k.mounts
+	replaced, _ := probe(ctx, &k.probes, "open database", func() (*detect.Replaced, error) { //nolint:errcheck // then nothing is concluded
+		resolved := mounts.Resolve(root, path)
+		atPath, pathErr := os.Stat(root + resolved)
+		open, openErr := os.Stat(descriptor)
+		name, nameErr := os.Readlink(descriptor)
+		if err := errors.Join(openErr, nameErr); err != nil {
+			return nil, err
+		}
+		isAbsent := errors.Is(pathErr, fs.ErrNotExist)
+		if !isAbsent && (pathErr != nil || os.SameFile(open, atPath)) {
+			return nil, pathErr
+		}
+		found := &detect.Replaced{OpenAs: name}
+		if name == resolved { // it has neither lost its name nor got another
+			found.Mountpoint = mounts.Of(resolved).Mountpoint
+		}
+		return found, nil
+	})
+	return replaced
+}
+
+// StoreBeneath returns the mount that hides a database of containerd at a root directory; nil if there is none. It needs
+// CAP_SYS_ADMIN and the calls for mounts, which the daemon's unit forbids.
+func StoreBeneath(root string) *detect.Beneath {
+	mounts, err := fsstats.OwnMounts()
+	if err != nil {
+		return nil
+	}
+	database := mounts.Resolve("", filepath.Join(root, ondisk.Database))
+	mountpoint := mounts.Of(database).Mountpoint
+	if mountpoint == "/" {
+		return nil
+	}
+	parent := mounts.Of(filepath.Dir(mountpoint)).Mountpoint
+	err = blocks.Uncover(parent, func(top string) error {
+		hidden, err := os.Stat(filepath.Join(top, strings.TrimPrefix(database, parent)))
+		if err != nil {
+			return err
+		}
+		if visible, err := os.Stat(database); err == nil && os.SameFile(hidden, visible) {
+			return fs.ErrNotExist
+		}
+		return nil
+	})
+	if err != nil {
+		return nil
+	}
+	return &detect.Beneath{Mountpoint: mountpoint, Parent: parent}
+}
