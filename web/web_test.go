@@ -91,7 +91,7 @@ cleave_kubelet_unmeasured_containers 0
 // full has a value for everything.
 func full() Values {
 	return Values{
-		Version: "v1", HeapBytes: new(uint64(5)),
+		Version: "v1", HeapBytes: new(uint64(5)), StorageBroken: new(true), Findings: map[Finding]int{{"read-only", "critical", "8:1"}: 1},
 		Kubelet: &Kubelet{SummaryRight: new(true)}, KubeletEvictions: map[string]float64{"node-space": 20},
 		Filesystems: []Filesystem{
 			{

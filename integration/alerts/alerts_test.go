@@ -134,6 +134,26 @@ func trials() map[string]trial {
   cleave_claim_used_bytes{instance="n1",namespace="shop",persistentvolumeclaim="size-unknown"} 90x60`,
 			says: "shop/db uses 90%",
 		},
+		"CleaveStorageBroken": {
+			fires: `cleave_storage_broken{instance="n1"} 0x57 1x3
+  cleave_findings{instance="n1",kind="read-only",severity="critical",device="8:1"} _x58 1x3`,
+			silent: `cleave_storage_broken{instance="n1"} 1x57 0x3
+  cleave_findings{instance="n1",kind="short",severity="error",device="8:1"} 1x60`,
+			says: "Storage on n1 is broken: read-only",
+		},
+		"CleavePodsCannotStart": {
+			fires: `cleave_findings{instance="n1",kind="runtime-down",severity="critical"} 1x60
+  cleave_storage_broken{instance="n1"} 0x60`,
+			silent: `cleave_findings{instance="n1",kind="read-only",severity="critical",device="8:1"} 1x60
+  cleave_storage_broken{instance="n1"} 1x60
+  cleave_findings{instance="n2",kind="pods-wait",severity="warning"} 1x60`,
+			says: "start on n1: runtime-down",
+		},
+		"CleaveFilesystemErrors": {
+			fires:  `cleave_findings{instance="n1",kind="filesystem-errors",severity="error",device="8:1"} 1x60`,
+			silent: `cleave_findings{instance="n1",kind="filesystem-errors",severity="warning",device="8:1"} 1x60`,
+			says:   "Device 8:1 on n1 has filesystem errors",
+		},
 		"CleaveHoldsPod": {
 			fires:  `cleave_pod_hold_seconds{instance="n1",namespace="shop",pod="db-0",uid="u"} 240x60`,
 			silent: `cleave_pod_hold_seconds{instance="n1",namespace="shop",pod="db-0",uid="u"} 240 stale`,

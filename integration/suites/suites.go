@@ -285,7 +285,7 @@ func suites() []row {
 	}, {
 		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
 		takes: "35 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Watching|Rollout|Split|Disks|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
+		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Broken|Watching|Rollout|Split|Disks|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
 		prepare: function(findHelm),
 		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {

@@ -109,7 +109,7 @@ func TestExamineKubelet(t *testing.T) {
 	}
 	write("proc/stat", "btime 1700000000\n")
 	results := examineKubelet(t.Context(), cfg, kubelet.Reader{Proc: proc}, locate)
-	if len(results) != 2 || results[0].Level != doctor.Pass || !strings.Contains(results[0].Reason, "no kubelet") || results[1].Check != "disks" {
+	if len(results) != 1 || results[0].Level != doctor.Pass || !strings.Contains(results[0].Reason, "no kubelet") {
 		t.Errorf("without a kubelet: %+v", results)
 	}
 

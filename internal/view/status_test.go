@@ -63,7 +63,7 @@ func TestStatusText(t *testing.T) {
 		Proxy:       proxy.Counters{Calls: 12, CallsInFlight: 1, Connections: 2, Fallbacks: []proxy.Fallback{{Method: "/m", Reason: "slow", Count: 4}}},
 	}
 	s.AssessOlder(now)
-	want := `None of the disks that respond is short. Closest: /dev/sda1 (volumes, logs): 600 inodes free of 1000; no kubelet was found
+	want := `None of the disks that respond is short, but on one that does not, pods may fail to start or write. Closest: /dev/sda1 (volumes, logs): 600 inodes free of 1000; no kubelet was found
 STUCK  /dev/sdb (images, writable layers) does not answer, and may be full
 
 cleave 1.2.3, mode cri, pid 7, up 1m30s

@@ -164,8 +164,8 @@ LOOK   cleave top
 		{"a pod is held back", func(s *Status) {
 			s.Filesystems[0].AvailableBytes, s.Short = 40<<30, nil
 			s.Reclaim = &ReclaimStatus{HeldBack: []assessment.Hold{{Pod: assessment.Pod{Namespace: "shop", Name: "db-0"}, Why: "until noon"}}}
-		}, "HELD   shop/db-0 is held back: until noon\ncleave holds back 1 pod, though no known disk is below its threshold now. " +
-			"Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
+		}, "cleave holds back 1 pod, though no known disk is below its threshold now. " +
+			"Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\nHELD   shop/db-0 is held back: until noon\n"},
 		{"a soft threshold above the hard one", func(s *Status) {
 			s.Filesystems[0].AvailableBytes, s.Kubelet.Thresholds = 40<<30, append(s.Kubelet.Thresholds, "nodefs.available < 16Gi for 5m0s")
 		}, "No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 16.0Gi after 5 min, and at once below 8.0Gi\n"},
@@ -272,7 +272,8 @@ func TestSoon(t *testing.T) {
 	} {
 		s.Reclaim = &ReclaimStatus{Disks: disks}
 		s := withHistory(s, trend, now)
-		if _, got, _ := strings.Cut(strings.Join(s.Verdict(now), "\n"), "will be short in "); got != want {
+		_, rest, _ := strings.Cut(strings.Join(s.Verdict(now), "\n"), "will be short in ")
+		if got, _, _ := strings.Cut(rest, "\n"); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

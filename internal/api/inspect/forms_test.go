@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -178,7 +179,8 @@ func checkWithoutChart(t *testing.T, n *randomNode, s view.Status) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(s.Disks(), nodes[0].Disks, cmpopts.IgnoreFields(gateway.Disk{}, "Device", "Largest", "DiskPressure")); diff != "" {
+	names := cmp.Options{cmpopts.IgnoreFields(gateway.Disk{}, "Device", "Largest", "DiskPressure"), cmpopts.IgnoreFields(finding.Finding{}, "Device", "Summary")}
+	if diff := cmp.Diff(s.Disks(), nodes[0].Disks, names); diff != "" {
 		t.Errorf("the plugin without the chart (-want +got): %s\n%s", nodes[0].Problem, diff)
 	}
 }

@@ -21,11 +21,13 @@ func stuck(facts Facts) (found []finding.Finding) {
 			continue
 		}
 		silence := health.At.Sub(d.SilentSince)
-		f := stuckFinding(d.Device, d.name(), d.Essential)
+		f := stuckFinding(d.Device, d.name())
 		f.Broken = d.Essential && silence >= stuckForGood
 		f.Evidence = append([]string{"it has completed no request for at least " + termtext.Roughly(silence.Seconds())}, said("the kernel", d.KernelLog)...)
 		f.Steps = []finding.Step{d.kernelLogStep()}
 		if d.Essential {
+			f.Severity = finding.Critical
+			f.Summary = "pods can't start or write: " + d.name() + " does not answer"
 			reconnect := finding.Step{Device: d.Device, Risk: finding.Ask, Text: "bring back its server or its attachment, and writes go on; otherwise replace the node"}
 			f.Steps = []finding.Step{health.cordon(), d.kernelLogStep(), reconnect}
 		}
@@ -33,20 +35,22 @@ func stuck(facts Facts) (found []finding.Finding) {
 	}
 	for _, fs := range facts.Filesystems {
 		isListed := slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Device == fs.Device })
-		if fs.Stuck && !isListed {
-			found = append(found, stuckFinding(fs.Device, fs.Name, fs.Essential))
+		if !fs.Stuck || isListed {
+			continue
 		}
+		f := stuckFinding(fs.Device, fs.Name)
+		if fs.Essential { // it may only be slow to give its figures
+			f.Severity = finding.Error
+			f.Headline = "None of the disks that respond is short, but on one that does not, pods may fail to start or write."
+		}
+		found = append(found, f)
 	}
 	return found
 }
 
-func stuckFinding(device, name string, essential bool) finding.Finding {
+func stuckFinding(device, name string) finding.Finding {
 	f := finding.Finding{Severity: finding.Warning, Label: "STUCK", State: "STUCK", Device: device}
 	f.Summary = name + " does not answer, and may be full"
 	f.Headline = "None of the disks that respond is short."
-	if essential {
-		f.Severity = finding.Critical
-		f.Summary += "; pods can't start or write"
-	}
 	return f
 }

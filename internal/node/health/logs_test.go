@@ -1,0 +1,64 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestLastFatal(t *testing.T) {
+	t.Parallel()
+	const (
+		fatal  = "20.1 containerd[7]: containerd: failed to load config\n"
+		booted = `20.2 containerd[8]: time="t" level=info msg="containerd successfully booted in 1s"` + "\n"
+	)
+	if got := lastFatal(fatal + booted); got != "containerd: failed to load config" {
+		t.Errorf("after a failure: %q", got)
+	}
+	if got := lastFatal(booted + fatal); got != "" {
+		t.Errorf("after a failure that is over: %q", got)
+	}
+}
+
+func TestNewestAbout(t *testing.T) {
+	t.Parallel()
+	const own, other = "EXT4-fs error (device loop1): bad block", "EXT4-fs error (device loop12): bad inode"
+	if got := newestAbout("loop1", []string{other, own}); got != own {
+		t.Errorf("%q, want %q", got, own)
+	}
+	if got := newestAbout("loop1", []string{"EXT4-fs (loop1): mounted filesystem with ordered data mode", own}); got != "" {
+		t.Errorf("an error from before the mount: %q", got)
+	}
+}
+
+func TestStartErrors(t *testing.T) {
+	t.Parallel()
+	line := func(at int, pod, message string) string {
+		return fmt.Sprintf(`%d.0 kubelet[7]: E0105 12:00:00.000000 7 pod_workers.go:1] "Error syncing pod, skipping" err=%q pod="shop/%s" podUID="u-%[3]s"`+"\n", at, message, pod)
+	}
+	journal := line(1000, "web", `failed to "StartContainer" for "c" with CrashLoopBackOff: "back-off"`) +
+		line(990, "web", "newer") + line(900, "web", "older") +
+		`890.0 kubelet[7]: E0105 12:00:00.000000 7 nestedpendingoperations.go:1] Operation for "v" failed. Error: MountVolume.SetUp failed for volume "v" pod "db" (UID: "u-db") : why` + "\n" +
+		line(100, "gone", "long ago")
+	want := map[string]startError{
+		"u-web": {"shop/web", "newer", time.Unix(900, 0), time.Unix(990, 0)},
+		"u-db":  {"db", `MountVolume.SetUp failed for volume "v" pod "db" (UID: "u-db") : why`, time.Unix(890, 0), time.Unix(890, 0)},
+	}
+	if diff := cmp.Diff(want, startErrors(journal, time.Unix(1000, 0)), cmp.AllowUnexported(startError{})); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func FuzzStartErrors(f *testing.F) {
+	f.Add(`9.0 kubelet[7]: E0105 1 a.go:1] "Error syncing pod, skipping" err="with ErrImagePull: \"why\"" pod="a/b" podUID="u"` + "\n")
+	f.Fuzz(func(t *testing.T, journal string) {
+		for uid := range startErrors(journal, time.Unix(10, 0)) {
+			if uid == "" || !strings.Contains(journal, uid) {
+				t.Errorf("the UID %q is not in the journal", uid)
+			}
+		}
+	})
+}
