@@ -61,6 +61,11 @@ func newLifeBed(t *testing.T) lifeBed {
 	if os.Getenv(runsEnv) == "" {
 		t.Skip("boots a cluster: make test-two-disks and make bench-two-disks run it")
 	}
+	return bootLifeBed(t)
+}
+
+func bootLifeBed(t *testing.T) lifeBed {
+	t.Helper()
 	need.Loop(t)
 	need.Tools(t, "systemd-nspawn", "mmdebstrap", "ip")
 	cleave, err := cluster.Cleave(t.Context(), t.TempDir())

@@ -169,6 +169,18 @@ func suites() []row {
 		vars:  []variable{{"DOCKER", "", "a folder into which dpkg-deb -x has unpacked Debian 13's docker.io and docker-cli; without it Docker is left out"}},
 		steps: []step{goTest{name: "cluster-remedies", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1 CLEAVE_DOCKER=${DOCKER}", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestRemedies$", noRace: true}},
 	}, {
+		name: "test-broken", about: "In a cluster by kubeadm, nodes are broken in many ways: whenever a new pod can't start or write, cleave says so, and its commands help",
+		takes: "15 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars: []variable{
+			{"CASES", ".*", "a pattern for the ways, such as 'xfs-.*|heavy-io'"},
+			{"SIDES", "plain|daemon", "a pattern for the nodes of each way: with nothing installed, and with the daemon"},
+			{"LANES", "6", "how many ways run at a time"},
+		},
+		steps: []step{goTest{
+			name: "broken", env: "CGO_ENABLED=0 CLEAVE_BROKEN_LANES=${LANES}", packages: "./integration/cluster", noRace: true,
+			flags: "-timeout 90m -artifacts -outputdir ${RESULTS} -run ^TestBroken$/^(${CASES})$/^(${SIDES})$",
+		}},
+	}, {
 		name: "test-cluster-writers", about: "In a cluster by kubeadm, a writer fills a disk beside eight bystanders, with cleave and without; prints the counts",
 		takes: "45 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{

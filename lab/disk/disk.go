@@ -60,6 +60,8 @@ type Disk struct {
 	dir    string
 	device string
 	fs     FS
+	// options are the Spec's mount options.
+	options []string
 }
 
 // Memory mounts a tmpfs on a folder, which it creates. It is unmounted with the run.
@@ -90,7 +92,7 @@ func makeDisk(ctx context.Context, dir string, spec Spec) (_ *Disk, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("make disk %s: %w", spec.Name, err)
 	}
-	d := &Disk{dir: filepath.Join(dir, spec.Name), fs: spec.FS}
+	d := &Disk{dir: filepath.Join(dir, spec.Name), fs: spec.FS, options: spec.Options}
 	if err := os.Mkdir(d.dir, 0o755); err != nil {
 		return nil, fmt.Errorf("make disk %s: %w", spec.Name, err)
 	}
@@ -105,21 +107,53 @@ func makeDisk(ctx context.Context, dir string, spec Spec) (_ *Disk, err error) {
 	if err := image(ctx, d.Image(), spec); err != nil {
 		return nil, err
 	}
+	if err := d.mount(ctx); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// mount mounts the image, and notes its device.
+func (d *Disk) mount(ctx context.Context) error {
+	name := filepath.Base(d.dir)
 	// mount(8) attaches the loop device, sets it to free itself, and copes with other processes
 	// that attach one at the same time.
-	options := strings.Join(append([]string{"loop"}, spec.Options...), ",")
-	if err := run(ctx, "mount", "-t", string(spec.FS), "-o", options, d.Image(), d.Path()); err != nil {
-		return nil, fmt.Errorf("mount disk %s: %w", spec.Name, err)
+	options := strings.Join(append([]string{"loop"}, d.options...), ",")
+	if err := run(ctx, "mount", "-t", string(d.fs), "-o", options, d.Image(), d.Path()); err != nil {
+		return fmt.Errorf("mount disk %s: %w", name, err)
 	}
 	infos, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(d.Path()))
 	if err != nil {
-		return nil, fmt.Errorf("find the device of disk %s: %w", spec.Name, err)
+		return fmt.Errorf("find the device of disk %s: %w", name, err)
 	}
 	if len(infos) != 1 {
-		return nil, fmt.Errorf("find the device of disk %s: nothing is mounted on %s", spec.Name, d.Path())
+		return fmt.Errorf("find the device of disk %s: nothing is mounted on %s", name, d.Path())
 	}
 	d.device = infos[0].Source
-	return d, nil
+	return nil
+}
+
+// Remount treats the disk as a reboot does: it unmounts the filesystem everywhere, checks it if it is
+// an ext4, and mounts it again, possibly from another device. No process may use it.
+func (d *Disk) Remount(ctx context.Context) error {
+	s := sweep.Scope{Dir: d.dir}
+	if err := errors.Join(sweep.Mountpoints(ctx, s), sweep.Loops(ctx, s)); err != nil {
+		return fmt.Errorf("unmount the disk in %s: %w", d.dir, err)
+	}
+	if d.fs == Ext4 {
+		const corrected = 1 // an exit code of e2fsck(8)
+		err := run(ctx, "e2fsck", "-y", d.Image())
+		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == corrected {
+			err = nil
+		}
+		if err != nil {
+			return fmt.Errorf("check the disk in %s: %w", d.dir, err)
+		}
+	}
+	if err := os.MkdirAll(d.Path(), 0o755); err != nil {
+		return fmt.Errorf("mount the disk in %s again: %w", d.dir, err)
+	}
+	return d.mount(ctx)
 }
 
 // makeNet makes a filesystem with a given capacity by statfs(2): its own metadata comes on top of

@@ -27,10 +27,16 @@ var startScript string
 // ErrOff says that a machine has stopped, and does not boot again.
 var ErrOff = errors.New("the machine is off")
 
-// supervise boots the machine again and again until it stops otherwise than for a reboot.
+// supervise boots the machine again and again until it stops otherwise than for a reboot or a reset.
 func (m *Machine) supervise(ctx context.Context) error {
 	for {
 		err := m.runOnce(ctx)
+		if m.setResetting(false) {
+			if err := m.remountDisks(ctx); err != nil {
+				return fmt.Errorf("%w: %w", ErrOff, err)
+			}
+			continue
+		}
 		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == rebootCode {
 			continue
 		}
@@ -88,6 +94,14 @@ func (m *Machine) setProcess(pid int) (closing bool) {
 	defer m.mu.Unlock()
 	m.nspawn = pid
 	return m.closing
+}
+
+// setResetting sets whether the present boot ends for a reset, and returns the previous value.
+func (m *Machine) setResetting(resetting bool) (was bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	was, m.resetting = m.resetting, resetting
+	return was
 }
 
 // env marks a process as the machine's, and so as the run's.
@@ -200,13 +214,25 @@ func (m *Machine) awaitBoot(ctx context.Context, before int) error {
 
 // Reboot shuts the machine down in order and returns when it is up again.
 func (m *Machine) Reboot(ctx context.Context) error {
+	// The same as systemctl reboot (systemd(1)), which might be ended before it can return.
+	const sigRTMinPlus5 = syscall.Signal(39)
+	return m.restart(ctx, sigRTMinPlus5)
+}
+
+// Reset kills the machine, checks its filesystems, mounts them anew, and returns when the machine is up
+// again. Unlike [Machine.Reboot] it works on a dead root disk, and revives a filesystem that has shut down.
+func (m *Machine) Reset(ctx context.Context) error {
+	m.setResetting(true)
+	return m.restart(ctx, syscall.SIGKILL)
+}
+
+// restart sends systemd a signal that ends this boot, and waits for the next.
+func (m *Machine) restart(ctx context.Context, signal syscall.Signal) error {
 	pid, err := m.PID()
 	if err != nil {
 		return err
 	}
-	// The same as systemctl reboot (systemd(1)), which might be ended before it can return.
-	const sigRTMinPlus5 = syscall.Signal(39)
-	if err := syscall.Kill(pid, sigRTMinPlus5); err != nil {
+	if err := syscall.Kill(pid, signal); err != nil {
 		return fmt.Errorf("reboot machine %s: %w", m.Name, err)
 	}
 	// A runc that is killed while it creates a container can leave its child frozen (CTD-147). A kernel would reboot all the

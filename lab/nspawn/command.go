@@ -8,23 +8,41 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/cleave-cri/cleave/lab/sweep"
 )
+
+// The environment of a login.
+const loginHome, loginPath = "HOME=/root", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
 
 // Enter returns the arguments that run a program as root in the machine whose systemd is the
 // process pid, with the environment of a login. Arguments of env(1), such as NAME=value, may come
 // before the program.
 func Enter(pid int, args ...string) []string {
-	return append([]string{
-		"nsenter", "--target", strconv.Itoa(pid), "--all", "--root", "--wd",
-		"env", "-i", "HOME=/root", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
-	}, args...)
+	return nsenter(pid, append([]string{"env", "-i", loginHome, loginPath}, args...)...)
+}
+
+func nsenter(pid int, args ...string) []string {
+	return append([]string{"nsenter", "--target", strconv.Itoa(pid), "--all", "--root", "--wd"}, args...)
 }
 
 // Command returns a command that runs a program in the machine, as Enter describes. It is in no
 // unit, and not in the machine's cgroups; systemd-run starts what has to be.
 func (m *Machine) Command(ctx context.Context, args ...string) *exec.Cmd {
+	return m.command(ctx, Enter, args)
+}
+
+// BoundCommand is Command for a static program of Options.Binds, by its path in the machine. It runs no
+// program of the root disk, which may be dead.
+func (m *Machine) BoundCommand(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := m.command(ctx, nsenter, args)
+	cmd.Env = []string{loginHome, loginPath, sweep.MarkEnv + "=" + m.dir}
+	return cmd
+}
+
+func (m *Machine) command(ctx context.Context, enter func(int, ...string) []string, args []string) *exec.Cmd {
 	pid, err := m.PID()
-	args = Enter(pid, args...)
+	args = enter(pid, args...)
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	if err != nil {
 		cmd.Err = err

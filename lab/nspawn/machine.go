@@ -74,6 +74,8 @@ type Machine struct {
 	root   string
 	binds  []Bind
 	weight int
+	// disks are by the path where they are mounted in the machine; the root disk has "/".
+	disks map[string]*disk.Disk
 	// off is closed when the machine has stopped for good, and offErr then says why; nil before
 	// the first boot.
 	off    chan struct{}
@@ -86,6 +88,8 @@ type Machine struct {
 	cgroups []string
 	// closing forbids another boot; guarded by mu.
 	closing bool
+	// resetting says that Reset has ended the present boot; guarded by mu.
+	resetting bool
 }
 
 // Boot makes a machine and returns when systemd has started all units, or they have failed. ctx
@@ -138,6 +142,7 @@ func (m *Machine) makeDisks(ctx context.Context, o Options) error {
 		return err
 	}
 	m.root, m.binds = root.Path(), o.Binds
+	m.disks = map[string]*disk.Disk{"/": root}
 	for i, path := range slices.Sorted(maps.Keys(o.Disks)) {
 		spec := o.Disks[path]
 		spec.Name = fmt.Sprint("disk", i)
@@ -145,12 +150,38 @@ func (m *Machine) makeDisks(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		if _, err := rootfs.Output(ctx, m.dir, m.run.Env(), "mount", "--bind", "--mkdir", d.Path(), m.Path(path)); err != nil {
+		m.disks[path] = d
+		if err := m.bindDisk(ctx, path); err != nil {
 			return err
 		}
 	}
 	return nil
 }
+
+// bindDisk mounts a further disk at its path in the root disk.
+func (m *Machine) bindDisk(ctx context.Context, path string) error {
+	_, err := rootfs.Output(ctx, m.dir, m.run.Env(), "mount", "--bind", "--mkdir", m.disks[path].Path(), m.Path(path))
+	return err
+}
+
+// remountDisks checks all disks and mounts them anew, the root disk first.
+func (m *Machine) remountDisks(ctx context.Context) error {
+	for _, path := range slices.Sorted(maps.Keys(m.disks)) {
+		if err := m.disks[path].Remount(ctx); err != nil {
+			return err
+		}
+		if path == "/" {
+			continue
+		}
+		if err := m.bindDisk(ctx, path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Disk returns the disk that was made for a path of Options.Disks, or for "/"; nil for another path.
+func (m *Machine) Disk(path string) *disk.Disk { return m.disks[path] }
 
 // fill puts the files in.
 func (m *Machine) fill(ctx context.Context, o Options) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cleave-cri/cleave/lab/busybox"
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -94,6 +95,35 @@ func TestMachine(t *testing.T) {
 	must(t, m.Close(ctx))
 	if _, err := m.Run(ctx, "true"); !errors.Is(err, nspawn.ErrOff) {
 		t.Errorf("after Close: got %v, want %v", err, nspawn.ErrOff)
+	}
+}
+
+func TestResetRevivesDisksThatHaveShutDown(t *testing.T) {
+	t.Parallel()
+	need.Tools(t, "mkfs.xfs", "xfs_io", "e2fsck")
+	ctx, run, system := setUp(t)
+	static, err := busybox.Find()
+	must(t, err)
+	m, err := nspawn.Boot(ctx, run, nspawn.Options{
+		System: system, Name: "dead",
+		Disks: map[string]disk.Spec{"/mnt/second": {SizeBytes: 300 << 20, FS: disk.XFS}},
+		Binds: []nspawn.Bind{{Host: static, Machine: "/usr/local/bin/busybox"}},
+	})
+	must(t, err)
+	_, err = m.Shell(ctx, "echo kept | tee /file /mnt/second/file; sync -f / /mnt/second")
+	must(t, err)
+	for _, path := range []string{"/", "/mnt/second"} {
+		must(t, exec.CommandContext(ctx, "xfs_io", "-x", "-c", "shutdown", m.Disk(path).Path()).Run())
+	}
+	if _, err := m.Run(ctx, "cat", "/file"); err == nil {
+		t.Error("the root disk is alive")
+	}
+	if out, err := m.BoundCommand(ctx, "/usr/local/bin/busybox", "hostname").CombinedOutput(); string(out) != "dead\n" {
+		t.Errorf("a bound program on a dead root disk: %v: %s", err, out)
+	}
+	must(t, m.Reset(ctx))
+	if out, err := m.Shell(ctx, "touch /new /mnt/second/new; cat /file /mnt/second/file"); out != "kept\nkept\n" {
+		t.Errorf("after the reset: %v: %s", err, out)
 	}
 }
 
