@@ -63,7 +63,7 @@ type way struct {
 type action func(*brokenNode)
 
 // allWays joins the tables of ways.
-func allWays() []way { return slices.Concat(knownWays()) }
+func allWays() []way { return slices.Concat(knownWays(), reportedWays()) }
 
 // A remedyResult says whether the printed commands have repaired a node.
 type remedyResult string
