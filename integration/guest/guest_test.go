@@ -49,12 +49,18 @@ func lab(t *testing.T) (*cleanup.Run, guest.System) {
 // labAlone starts a run and gets the guests' root, or skips.
 func labAlone(t *testing.T) (*cleanup.Run, guest.System) {
 	t.Helper()
+	return labWith(t, guestPackages())
+}
+
+// labWith is [labAlone] for a root that has these packages.
+func labWith(t *testing.T, packages []string) (*cleanup.Run, guest.System) {
+	t.Helper()
 	if os.Getenv(guestEnv) != "1" {
 		t.Skipf("boots a guest: run `make test-guest`, `make test-guest-crio` or `make test-quota-vm`, which set %s=1", guestEnv)
 	}
 	need.Tools(t, "qemu-system-x86_64", "mmdebstrap", "mke2fs", "mkfs.xfs")
 	run := need.Lab(t)
-	system, err := guest.Root(t.Context(), run, t.Output(), guestPackages())
+	system, err := guest.Root(t.Context(), run, t.Output(), packages)
 	if err != nil {
 		t.Fatal(err)
 	}

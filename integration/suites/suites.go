@@ -111,7 +111,7 @@ func suites() []row {
 	}, {
 		name: "test-guest", about: "Nodes in a Linux of their own: systemd, cgroup v2, cleave and the kubelet as units",
 		takes: "6 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet)$"}},
+		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet|LogicalVolumes)$"}},
 	}, {
 		name: "test-guest-crio", about: "Mode crio in a guest: what the kubelet sees, limits, eviction by the real kubelet",
 		takes: "8 min", root: true, distro: "guest", peers: kubernetes(),

@@ -106,8 +106,24 @@ func spareLines(s *balance.Spare) (lines []string) {
 	if s.InDeviceBytes > 0 {
 		lines = append(lines, fmt.Sprintf("the device %s is %s larger than its filesystem", device, signedBytes(s.InDeviceBytes)))
 	}
+	if s.Volume != nil {
+		lines = append(lines, volumeGroupLines(*s.Volume)...)
+	}
 	if s.ElsewhereBytes > 0 {
 		lines = append(lines, fmt.Sprintf("%s elsewhere on the disk %s is in no partition or active volume", signedBytes(s.ElsewhereBytes), disk))
+	}
+	return lines
+}
+
+func volumeGroupLines(v fix.LogicalVolume) (lines []string) {
+	if v.FreeBytes > 0 {
+		lines = append(lines, fmt.Sprintf("%s of the volume group %s is in no logical volume", signedBytes(v.FreeBytes), termtext.Name(v.Group)))
+	}
+	if v.PoolBytes > 0 {
+		lines = append(lines, fmt.Sprintf("the thin pool %s is %s larger than its volumes", termtext.Name(v.Pool), signedBytes(v.PoolBytes)))
+	}
+	for _, p := range v.Growable {
+		lines = append(lines, fmt.Sprintf("the physical volume %s can grow by %s", termtext.Name(p.Device), signedBytes(p.Bytes)))
 	}
 	return lines
 }

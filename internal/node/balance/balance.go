@@ -2,7 +2,11 @@
 // nothing on any disk.
 package balance
 
-import "time"
+import (
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
+)
 
 // Balance divides the used space of a filesystem. Always
 //
@@ -64,6 +68,8 @@ type Spare struct {
 	ElsewhereBytes int64 `json:"elsewhereBytes,omitempty"`
 	// DeviceID is the number of the device in a btrfs.
 	DeviceID uint64 `json:"deviceID,omitempty"`
+	// Volume is set if Device is a logical volume. ElsewhereBytes has none of the space that it lists.
+	Volume *fix.LogicalVolume `json:"logicalVolume,omitempty"`
 }
 
 // With returns the balance for these figures of df and of the owners.

@@ -31,6 +31,10 @@ func (m *measurement) findSpare(ctx context.Context) error {
 	// Less is left by alignment, or is not worth the work.
 	least := max(int64(m.CapacityBytes/20), 64<<20)
 	s := spareAround(device)
+	s.DeviceID = id
+	if isLogicalVolume(device) {
+		s.addVolume(m.Root, device, least)
+	}
 	if sizeOf(device)-int64(m.CapacityBytes) >= least {
 		var size int64
 		if size, err = m.fs.SizeBytes(ctx, m.CapacityBytes); err == nil {
@@ -41,10 +45,26 @@ func (m *measurement) findSpare(ctx context.Context) error {
 		if *bytes < least {
 			*bytes = 0
 		} else {
-			s.DeviceID, m.b.Spare = id, &s
+			m.b.Spare = &s
 		}
 	}
+	if s.Volume != nil && s.Volume.SpareBytes() > 0 {
+		m.b.Spare = &s
+	}
 	return unless(err, errors.ErrUnsupported)
+}
+
+// addVolume describes a logical volume. Where the metadata of its group is known, that replaces the estimate of [spareAround].
+func (s *Spare) addVolume(host, device string, leastBytes int64) {
+	v := logicalVolumeOf(host, device, leastBytes)
+	if v.SpareBytes() < leastBytes {
+		v.FreeBytes, v.PoolBytes, v.Growable = 0, 0, nil
+	}
+	s.Volume = &v
+	if below := devicesBelow(device); v.ExtentBytes > 0 && len(below) > 0 {
+		around := spareAround(below[0])
+		s.Disk, s.ElsewhereBytes = around.Disk, around.ElsewhereBytes
+	}
 }
 
 func unless(err, expected error) error {
@@ -57,9 +77,9 @@ func unless(err, expected error) error {
 // spareAround finds the unallocated space on the disk of a device, given its folder in sysfs.
 func spareAround(device string) Spare {
 	s := Spare{Device: nameOf(device), Disk: nameOf(device), Partition: int(number(device, "partition"))}
-	if below := entries(device + "/slaves"); len(below) == 1 && strings.HasPrefix(attribute(device, "dm/uuid"), "LVM-") {
+	if below := entries(device + "/slaves"); len(below) == 1 && isLogicalVolume(device) {
 		physical, err := filepath.EvalSymlinks(below[0])
-		if err != nil || strings.HasPrefix(attribute(physical, "dm/uuid"), "LVM-") { // a thin pool
+		if err != nil || isLogicalVolume(physical) { // a thin pool
 			return s
 		}
 		free, around := sizeOf(physical), spareAround(physical)
