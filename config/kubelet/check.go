@@ -95,9 +95,13 @@ func ModeCRI(s Settings, f Facts) doctor.Result {
 	case f.Mode != "cri":
 		return doctor.Passed("possible here; cleave is configured for mode %s", f.Mode)
 	case withoutVar(endpoint) != withoutVar(f.Socket):
-		remedy := fmt.Sprintf("run `cleave install --yes`, or %s and restart the kubelet", s.setRemedy("containerRuntimeEndpoint", "unix://"+f.Socket, s.RuntimeEndpoint.From))
-		if s.Program != "" {
+		remedy := s.setRemedy("containerRuntimeEndpoint", "unix://"+f.Socket, s.RuntimeEndpoint.From) + " and restart the kubelet"
+		switch {
+		case f.NoInstall:
+		case s.Program != "":
 			remedy = "run `cleave install --redirect --yes`"
+		default:
+			remedy = "run `cleave install --yes`, or " + remedy
 		}
 		return doctor.Warned(fmt.Sprintf("the kubelet is connected to %s (%s), not to cleave: it gets no corrected figures", strict.Shown(s.RuntimeEndpoint.Value), s.RuntimeEndpoint.From), remedy)
 	case withoutVar(images) != withoutVar(f.Socket):

@@ -17,6 +17,8 @@ type Facts struct {
 	Mode string
 	// Socket is the CRI socket that cleave creates in that mode.
 	Socket string
+	// NoInstall says that `cleave install` can't work on the node.
+	NoInstall bool
 
 	// NodeFS, ImageFS and Logs are the filesystems of the kubelet's root folder, of images, and of
 	// its pod logs.

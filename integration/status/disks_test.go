@@ -44,7 +44,7 @@ func TestRuntimeStateIsFull(t *testing.T) {
 	if _, err := n.Client.Run(t.Context(), n.PodSpec("next")); err == nil {
 		t.Fatal("a pod has started")
 	}
-	n.prints(t, `(?s)^SHORT  tmpfs on \S+ \(containerd's state\).*WHO    containerd .*log\.json \S+ \(for shop/probed\).*FAILED \S+ RunPodSandbox: .*no space left`, "status")
+	n.prints(t, `(?s)^SHORT  tmpfs on \S+ \(in memory: containerd's state\).*WHO    containerd .*log\.json \S+ \(for shop/probed\).*FAILED \S+ RunPodSandbox: .*no space left`, "status")
 	if out, err := testnode.Output(t.Context(), n.Cleave, "doctor"); err == nil || !regexp.MustCompile(`fail +disks +tmpfs on`).MatchString(out) {
 		t.Errorf("cleave doctor: %v\n%s", err, out)
 	}

@@ -133,7 +133,7 @@ func suites() []row {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
 		takes: "15 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
 		vars: []variable{
-			{"COURSES", "Node|Systemd|Install|Rollback|Reboot|Child", "restarts under a pod; units and package; a node that had no cleave; pods on the snapshotter of a failed install; reboot and upgrade; containerd as another program's child"},
+			{"COURSES", "Node|Systemd|Install|Rollback|Reboot|Child|Remedies.*", "restarts under a pod; units and package; a node that had no cleave; pods on the snapshotter of a failed install; reboot and upgrade; containerd as another program's child; FIX that changes containerd's settings"},
 			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are kubeadm, EKS and k3s"},
 			{"PARTS", "", "a pattern for parts of a course, such as '(by_hand|as_a_package)'"},
 		},

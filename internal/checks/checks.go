@@ -78,7 +78,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 	if daemon.NoProxy != nil {
 		noCleave = "cleave runs without the proxy"
 	}
-	if e.run(ctx, noCleave, checkOwnSocket(own)) == doctor.Warn {
+	if e.run(ctx, noCleave, checkOwnSocket(own, runtime)) == doctor.Warn {
 		if other := otherOwner(ctx, own); other != "" {
 			noCleave = other + " has cleave's socket"
 		} else if absent {

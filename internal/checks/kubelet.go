@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/kube/rights"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
@@ -92,6 +93,7 @@ func rightsChecks(cfg config.Config, s kubelet.Settings) []doctor.Check {
 // kubeletFacts collects the facts around a kubelet that the checks need.
 func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader, s kubelet.Settings, locate locateFunc) kubelet.Facts {
 	f := kubelet.Facts{Mode: string(cfg.Mode), Socket: cfg.Listen.Endpoint.Path(), Kubeadm: kubelet.UsesKubeadm("/")}
+	f.NoInstall = install.Obstacle("", cfg.Runtime.Endpoint.Path()) != ""
 	if cfg.Mode == config.ModeCRIO {
 		f.Socket = crio.Endpoint
 	}

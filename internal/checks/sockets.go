@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node/runtimes"
 	"github.com/cleave-cri/cleave/internal/node/upstream"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -43,8 +44,11 @@ func runtimeRemedy(path string) string {
 }
 
 // checkOwnSocket checks that cleave's socket accepts connections, and is not another program's.
-func checkOwnSocket(socket string) doctor.Check {
-	const start = "`cleave install` shows how to install it; `cleave status` works without it"
+func checkOwnSocket(socket, runtime string) doctor.Check {
+	start := "`cleave install` shows how to install it; `cleave status` works without it"
+	if obstacle := install.Obstacle("", runtime); obstacle != "" {
+		start = "`cleave status` works without it. Since " + obstacle + ", use the Helm chart with --set proxy=false"
+	}
 	accepts := unixsock.CheckAnswers("cleave socket", "cleave", socket, start, doctor.Warn)
 	return doctor.Check{Name: accepts.Name, Run: func(ctx context.Context) doctor.Result {
 		if other := otherOwner(ctx, socket); other != "" {

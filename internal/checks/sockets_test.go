@@ -17,14 +17,14 @@ import (
 func TestAnotherProgramOnOurSocket(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
-	if r := checkOwnSocket(socket).Run(t.Context()); !strings.Contains(r.Reason, "cleave is not running") {
+	if r := checkOwnSocket(socket, "").Run(t.Context()); !strings.Contains(r.Reason, "cleave is not running") {
 		t.Errorf("without a socket doctor says %+v", r)
 	}
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := checkOwnSocket(socket).Run(t.Context())
+	r := checkOwnSocket(socket, "").Run(t.Context())
 	if r.Level != doctor.Warn || !strings.Contains(r.Reason, "belongs to "+filepath.Base(os.Args[0])) {
 		t.Errorf("with this program on the socket doctor says %+v", r)
 	}

@@ -95,6 +95,8 @@ type Layer struct {
 	// ID is the container's or sandbox's.
 	ID      string
 	Sandbox bool
+	// Snapshotter is the name of the one that has it.
+	Snapshotter string
 	// Folder has its files, empty while unknown.
 	Folder string
 	// Bytes is its usage, nil while unknown, and Filesystem the ID of where that is.

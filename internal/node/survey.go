@@ -226,7 +226,7 @@ func (s *survey) writable(v *index.View) (out []Layer) {
 		if !ofContainer(l.layer) {
 			continue
 		}
-		layer := Layer{ID: l.layer.ContainerID, Sandbox: l.layer.Class == snapshot.Sandbox, Folder: l.folders.Upper}
+		layer := Layer{ID: l.layer.ContainerID, Sandbox: l.layer.Class == snapshot.Sandbox, Snapshotter: l.layer.Snapshotter, Folder: l.folders.Upper}
 		if part := figureIn(v, l.key); part.Figure != nil {
 			layer.Filesystem, layer.Bytes = string(part.FS), &part.Figure.Bytes
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/known"
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
@@ -178,8 +179,8 @@ func (f FilesystemStatus) reservedFor() string {
 
 // growSteps are the commands that grow a disk's filesystem.
 func (s Status) growSteps(r Disk) []finding.Step {
-	f := s.Filesystem(r.Device)
-	return s.notable(r).Spare.Steps(f.Filesystem, cmp.Or(f.Top, f.Mountpoint))
+	f := s.forRemedies(r)
+	return slices.Concat(s.notable(r).Spare.Steps(f.Filesystem, f.Top), s.Machine.EnlargeTmpfs(f, r.Inodes))
 }
 
 // unseenSteps are the commands that show what du can't see.

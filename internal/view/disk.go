@@ -48,7 +48,10 @@ func contents(roles []fsstats.Role) string {
 
 // name names a filesystem, with what is on it. Those in memory have no device to tell them apart.
 func (f FilesystemStatus) name() string {
-	if slices.Contains(f.Roles, fsstats.Machine) && f.Type != "tmpfs" {
+	if f.Type == "tmpfs" {
+		return fmt.Sprintf("%s (in memory: %s)", f.Label(), contents(f.Roles))
+	}
+	if slices.Contains(f.Roles, fsstats.Machine) {
 		return f.Label() + " on " + termtext.Name(cmp.Or(f.Top, f.Mountpoint))
 	}
 	return fmt.Sprintf("%s (%s)", f.Label(), contents(f.Roles))

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/known"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -15,29 +16,38 @@ import (
 func (s Status) lastingSteps(r Disk) (steps []finding.Step) {
 	add := func(command, text string) {
 		if text != "" {
-			steps = append(steps, finding.Step{Device: r.Device, Command: command, Text: "lasting: " + text, Risk: finding.Ask, Lasting: true})
+			steps = append(steps, fix.Lasting(r.Device, command, text))
 		}
 	}
 	named := s.Named(r)
 	images := slices.IndexFunc(named, func(h node.Holder) bool { return h.UID == "" && h.Name == node.HolderImages })
-	if len(named) > 0 && images != 0 {
+	store := s.Machine.ForStore(s.forRemedies(r))
+	// A writable layer may be only a copy of its image, or be in the wrong place.
+	if len(named) > 0 && images != 0 && (len(store) == 0 || !mostlyLayers(named[0])) {
 		add("", s.remedy(r, named[0]))
 	}
 	if logs := s.dockerLogs(r); len(logs) > 0 {
 		add("", "recreate the container "+termtext.Name(logs[0].Container)+" with `--log-opt max-size=10m`, or set log-opts in /etc/docker/daemon.json first")
 	}
 	switch idle := s.idleFor(r); {
+	case len(store) > 0 && (idle == nil || !s.forRemedies(r).InMemory()):
+		steps = append(steps, store...)
 	case idle != nil && (images == 0 || r.PullFails || images > 0 && r.amountOf(named[images]) > r.Capacity/5):
 		add(idle.forImages(r))
 	case images == 0 && s.unusedImages(r) > r.amountOf(named[0])/2:
 		add("", "have the kubelet delete images sooner, with imageMaximumGCAge or imageGCHighThresholdPercent"+restartLater)
 	case images == 0 || r.PullFails:
-		add("", "give the images a larger disk, or a second disk (`cleave install --images`)")
+		steps = append(steps, s.Machine.LargerDisk(r.Device))
 		if kept := s.Filesystem(r.Device).BytesOf(node.ClassContent); !r.Inodes && kept > int64(r.Capacity/10) {
 			add("", "or set containerd's discard_unpacked_layers, so that new images do not keep their downloads, now "+signedBytes(kept))
 		}
 	}
 	return steps
+}
+
+// mostlyLayers reports whether the largest part of a holder is the layer of a container.
+func mostlyLayers(h node.Holder) bool {
+	return len(h.Parts) > 0 && (h.Parts[0].Class == node.ClassContainers || h.Parts[0].Class == node.ClassDead)
 }
 
 // restartLater follows a setting of the kubelet, which rejects its pods if it restarts on a short disk.

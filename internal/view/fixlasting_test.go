@@ -39,6 +39,8 @@ func TestAnswersEndInARemedy(t *testing.T) {
 		"a distribution":        {idle("8:1", "/data", false), "move /var/lib/k0s/containerd"},
 		"an unmounted disk":     {idle("8:1", "", true), "lsblk -f /dev/sdb"},
 		"one for another disk":  {idle("8:2", "/data", true), "a larger disk"},
+		"an install can work":   {func(s *Status) { s.Holders, s.Machine.Installs = s.Holders[:1], true }, "(`cleave install --images`)"},
+		"no install can work":   {func(s *Status) { s.Holders = s.Holders[:1] }, "or mount a second disk"},
 		"a pull":                {fails(enospc.Pull, enospc.Disk), "a larger disk"},
 		"no keys for a sandbox": {fails(enospc.Sandbox, enospc.Keys), "sysctl kernel.keys"},
 		"a crash":               {fails(enospc.Run, enospc.Disk), "kubectl logs b -n a -c c"},

@@ -1,14 +1,19 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/assessment/known"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/docker"
 	"github.com/cleave-cri/cleave/internal/node/idledisk"
 )
@@ -17,6 +22,8 @@ import (
 type Surroundings struct {
 	Docker *docker.Usage `json:"docker,omitempty"`
 	Idle   *IdleDisk     `json:"idleDisk,omitempty"`
+	// Machine says which remedies can work.
+	Machine fix.Machine `json:"machine,omitzero"`
 }
 
 // IdleDisk is a disk that could take load off the system's.
@@ -56,6 +63,21 @@ func (s Surroundings) idleFor(r Disk) *IdleDisk {
 		return nil
 	}
 	return s.Idle
+}
+
+// forRemedies describes a disk to [fix.Machine].
+func (s Status) forRemedies(r Disk) fix.Filesystem {
+	f := s.Filesystem(r.Device)
+	var layers uint64
+	for _, c := range f.Classes {
+		if slices.Contains([]string{node.ClassImages, node.ClassContainers, node.ClassDead, node.ClassSandboxes}, c.Class) {
+			layers += r.Pick(c.Bytes, c.Inodes)
+		}
+	}
+	return fix.Filesystem{
+		Filesystem: f.Filesystem, Top: cmp.Or(f.Top, f.Mountpoint), HasImages: slices.Contains(f.Roles, fsstats.ImageFS),
+		LayerShare: float64(layers) / float64(max(r.Capacity, 1)), SharesExtents: s.notable(r).SharedBytes > 0,
+	}
 }
 
 // dockerLogs are those that matter on a disk.

@@ -1,13 +1,10 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 
-	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/docker"
@@ -29,33 +26,22 @@ func (in *Inspector) readSurroundings(ctx context.Context) (out view.Surrounding
 		}
 		return ""
 	}
+	out.Machine = in.readMachine(state)
 	if system := described("/var/lib"); system != "" {
-		out.Idle = in.idleDisk(state, s.Filesystem(system))
+		out.Idle = in.idleDisk(state, s.Filesystem(system), out.Machine)
 	}
 	out.Docker = docker.Ask(ctx, host.Root, node.SystemContainerd().Root, described)
 	return out
 }
 
 // idleDisk is one that has room for all that is on the system's; nil if there is none.
-func (in *Inspector) idleDisk(state *node.State, system view.FilesystemStatus) *view.IdleDisk {
-	var taken []fsstats.Device
-	for _, p := range state.Layout.Places {
-		if p.Role != fsstats.Machine && p.Role != fsstats.Configured {
-			taken = append(taken, p.Filesystem.Device)
-		}
-	}
-	disk := idledisk.Find(state.Host.Root, state.Host.Mounts, append(taken, system.Device), system.UsedBytes)
+func (in *Inspector) idleDisk(state *node.State, system view.FilesystemStatus, machine fix.Machine) *view.IdleDisk {
+	disk := idledisk.Find(state.Host.Root, state.Host.Mounts, append(devicesInUse(state), system.Device), system.UsedBytes)
 	if disk == nil {
 		return nil
 	}
-	socket := in.cfg.Runtime.Endpoint.Path()
-	idle := &view.IdleDisk{Disk: *disk, For: system.Device.String(), RuntimeRoot: runtimes.At(socket).Root}
-	if files := state.Folders.Runtime.Files; files != "" {
-		idle.RuntimeRoot = filepath.Dir(files)
-	}
-	_, noSystemd := os.Stat(state.Host.Root + "/run/systemd/system")
-	idle.Installs = noSystemd == nil && strings.TrimPrefix(socket, "/var") == node.SystemContainerd().Socket && state.Support.Lacks() == ""
-	return idle
+	root := cmp.Or(machine.Root, runtimes.At(in.cfg.Runtime.Endpoint.Path()).Root)
+	return &view.IdleDisk{Disk: *disk, For: system.Device.String(), RuntimeRoot: root, Installs: machine.Installs}
 }
 
 // hostPaths are those that have the main folders of the owners that the verdict names.
