@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -34,7 +35,7 @@ fill() {
 	for dir in archive backup; do cp -a /etc/lvm/$dir /srv; mount --bind /srv/$dir /etc/lvm/$dir; done
 	fallocate -l $(($(available) - 8000000)) /srv/data
 	cat /dev/zero >/srv/more || sync
-	for n in 1 2 3 4 5 6 7 8; do head -c 200k /dev/zero >/srv/rest$n || sync; done
+	cat /dev/zero >/srv/rest || sync
 }
 follow() {
 	$cleave >out/$1.before
@@ -54,25 +55,27 @@ end() {
 }
 `
 
+type lvmCase struct {
+	name, setUp string
+	// fix is how the first line of FIX begins, and grows says that it ends the shortage.
+	fix   string
+	grows bool
+}
+
 // TestLogicalVolumes fills logical volumes to the last byte, and runs the first line of FIX as it is printed.
 func TestLogicalVolumes(t *testing.T) {
 	t.Parallel()
 	run, system := labWith(t, []string{"lvm2", "thin-provisioning-tools", "e2fsprogs", "xfsprogs", "btrfs-progs", "cloud-guest-utils", "fdisk"})
 	const volume = "lvcreate -y -L 320M -n my-lv my-vg"
 	const plain = "vgcreate my-vg $a; " + volume
-	cases := []struct {
-		name, setUp string
-		// fix is how the first line of FIX begins, and grows says that it ends the shortage.
-		fix   string
-		grows bool
-	}{
+	cases := []lvmCase{
 		{"free-extents", plain + "; after='grep -q extent_count.=.255 /etc/lvm/backup/my-vg'", `lvextend -r -An -l \+100%FREE my-vg/my-lv && vgcfgbackup my-vg `, true},
 		{"xfs-beside-another", plain + "; lvcreate -an -Zn -L 100M -n other my-vg; mkfs='mkfs.xfs -q'", `lvextend -r -An -l \+80 my-vg/my-lv `, true},
 		{"btrfs", plain + "; mkfs='mkfs.btrfs -q -M'", `lvextend -An .* && btrfs filesystem resize 1:max /srv `, true},
 		{"second-disk-for-a-daemon", "vgcreate my-vg $a; lvcreate -y -l 100%FREE -n my-lv my-vg; vgextend my-vg $b; cleave=as_daemon", `lvextend -r `, true},
 		{
 			"partition-must-grow", "echo size=400M | sfdisk -q -X gpt $a; udevadm settle; vgcreate my-vg ${a}p1; lvcreate -y -l 100%FREE -n my-lv my-vg",
-			`TMPDIR=/dev/shm growpart /dev/loop\d+ 1 && pvresize -An /dev/loop\d+p1 && lvextend -r `, true,
+			`LVM_SYSTEM_DIR= TMPDIR=/dev/shm growpart /dev/loop\d+ 1 && pvresize -An /dev/loop\d+p1 && lvextend -r `, true,
 		},
 		{
 			"one-of-two-disks-has-grown", "vgcreate my-vg $a $b; lvcreate -y -l 100%FREE -n my-lv my-vg; truncate -s 2G b.img; losetup -c $b",
@@ -86,6 +89,7 @@ func TestLogicalVolumes(t *testing.T) {
 		{"striped", "vgcreate my-vg $a $b; " + volume + " -i 2", `vgs my-vg |cleave du `, false},
 	}
 	script := lvmScript
+	cases = slices.DeleteFunc(cases, func(tc lvmCase) bool { return !regexp.MustCompile(os.Getenv(partsEnv)).MatchString(tc.name) })
 	for _, tc := range cases {
 		script += fmt.Sprintf("begin; %s; fill; follow %s; end\n", tc.setUp, tc.name)
 	}

@@ -62,7 +62,7 @@ func (n remedyNode) await(script, pattern string) (out string) {
 		}
 		return nil
 	})
-	n.t.Logf("%s\n%s", script, out)
+	n.t.Logf("%s\n%.2000s", script, out)
 	return out
 }
 

@@ -99,7 +99,8 @@ func (v LogicalVolume) Extend(growFilesystem string) (command string, bytes int6
 func (v LogicalVolume) growPhysicalVolumes() (commands []string) {
 	for _, p := range v.Growable {
 		if p.Partition > 0 {
-			commands = append(commands, GrowPartition(p.Disk, p.Partition))
+			// A newer growpart runs pvresize itself, without -An. The empty variable keeps that one out of /etc.
+			commands = append(commands, "LVM_SYSTEM_DIR= "+GrowPartition(p.Disk, p.Partition))
 		}
 		commands = append(commands, "pvresize -An "+shell.Quote(p.Device))
 	}
