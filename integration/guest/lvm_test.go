@@ -19,6 +19,7 @@ import (
 // lvmScript has the shell functions of TestLogicalVolumes. Each case makes the volume my-vg/my-lv on the disks $a and $b.
 const lvmScript = `set -eux
 PATH=$PATH:/guest
+failed=
 modprobe -a loop dm_thin_pool
 available() { sync -f /srv; df -B1 --output=avail /srv | tail -1; }
 begin() {
@@ -41,7 +42,7 @@ follow() {
 	$cleave >out/$1.before
 	before=$(available)
 	line=$(sed -n 's/^FIX *//p' out/$1.before)
-	sh -c "$line" </dev/null
+	sh -c "$line" </dev/null || failed="$failed $1"
 	echo $(($(available) - before)) >out/$1.gained
 	$cleave >out/$1.after
 	$after
@@ -75,11 +76,11 @@ func TestLogicalVolumes(t *testing.T) {
 		{"second-disk-for-a-daemon", "vgcreate my-vg $a; lvcreate -y -l 100%FREE -n my-lv my-vg; vgextend my-vg $b; cleave=as_daemon", `lvextend -r `, true},
 		{
 			"partition-must-grow", "echo size=400M | sfdisk -q -X gpt $a; udevadm settle; vgcreate my-vg ${a}p1; lvcreate -y -l 100%FREE -n my-lv my-vg",
-			`LVM_SYSTEM_DIR= TMPDIR=/dev/shm growpart /dev/loop\d+ 1 && pvresize -An /dev/loop\d+p1 && lvextend -r `, true,
+			`LVM_SYSTEM_DIR= TMPDIR=/dev/shm growpart /dev/loop\d+ 1 && pvresize .* /dev/loop\d+p1 && lvextend -r `, true,
 		},
 		{
 			"one-of-two-disks-has-grown", "vgcreate my-vg $a $b; lvcreate -y -l 100%FREE -n my-lv my-vg; truncate -s 2G b.img; losetup -c $b",
-			`pvresize -An /dev/loop\d+ && lvextend -r `, true,
+			`pvresize .* /dev/loop\d+ && lvextend -r `, true,
 		},
 		{
 			"thin", "vgcreate my-vg $a; lvcreate -y -L 400M -T my-vg/pool; lvcreate -y -V 320M -T my-vg/pool -n my-lv",
@@ -94,7 +95,7 @@ func TestLogicalVolumes(t *testing.T) {
 		script += fmt.Sprintf("begin; %s; fill; follow %s; end\n", tc.setUp, tc.name)
 	}
 	r, err := guest.Run(t.Context(), run, guest.Options{
-		System: system, Command: script, Limit: 30 * time.Minute, Files: map[string]guest.File{"cleave": {Path: cleave.Path(t)}},
+		System: system, Command: script + `test -z "$failed"`, Limit: 30 * time.Minute, Files: map[string]guest.File{"cleave": {Path: cleave.Path(t)}},
 	})
 	if err != nil {
 		t.Errorf("%v\n%s", err, r.Said)

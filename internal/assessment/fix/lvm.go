@@ -96,13 +96,14 @@ func (v LogicalVolume) Extend(growFilesystem string) (command string, bytes int6
 	return strings.Join(commands, " && "), bytes
 }
 
+// growPhysicalVolumes returns commands that write nothing to /etc. pvresize has no -An.
 func (v LogicalVolume) growPhysicalVolumes() (commands []string) {
 	for _, p := range v.Growable {
 		if p.Partition > 0 {
-			// A newer growpart runs pvresize itself, without -An. The empty variable keeps that one out of /etc.
+			// A newer growpart runs pvresize itself. The empty variable keeps that one from writing to /etc.
 			commands = append(commands, "LVM_SYSTEM_DIR= "+GrowPartition(p.Disk, p.Partition))
 		}
-		commands = append(commands, "pvresize -An "+shell.Quote(p.Device))
+		commands = append(commands, "pvresize --config 'backup{archive=0 backup=0}' "+shell.Quote(p.Device))
 	}
 	return commands
 }

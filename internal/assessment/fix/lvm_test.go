@@ -18,7 +18,8 @@ func TestExtend(t *testing.T) {
 		{"free extents spare the partition", LogicalVolume{FreeBytes: 100, Growable: partition}, "lvextend -r -An -l +25 vg/lv" + backup, 100},
 		{
 			"the partition grows first", LogicalVolume{Alone: true, Growable: partition},
-			"LVM_SYSTEM_DIR= TMPDIR=/dev/shm growpart /dev/sda 3 && pvresize -An /dev/sda3 && lvextend -r -An -l +100%FREE vg/lv" + backup, 400,
+			"LVM_SYSTEM_DIR= TMPDIR=/dev/shm growpart /dev/sda 3 && pvresize --config 'backup{archive=0 backup=0}' /dev/sda3 && " +
+				"lvextend -r -An -l +100%FREE vg/lv" + backup, 400,
 		},
 		{"a pool with room", LogicalVolume{Pool: "pool", PoolBytes: 200}, "lvextend -r -An -l +25 vg/lv" + backup, 100},
 		{
