@@ -97,6 +97,7 @@ type Log struct {
 type DeletedImage struct {
 	At    time.Time `json:"at"`
 	Bytes int64     `json:"bytes"`
+	ID    string    `json:"id,omitempty"`
 }
 
 // Shortage is a period in which the kubelet tried to reclaim a resource.

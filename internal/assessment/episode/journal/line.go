@@ -27,6 +27,7 @@ const (
 	noVictim
 	rejected
 	imageDeleted
+	imageStays
 	pullFailed
 	emptyDir
 )
@@ -47,6 +48,7 @@ var steps = map[string]step{
 	"Failed to admit pod to node":                                                          rejected, // in older versions
 	"Pod admission denied":                                                                 rejected,
 	"Removing image to free bytes":                                                         imageDeleted,
+	"RemoveImage from image service failed":                                                imageStays,
 	"Failed to pull image":                                                                 pullFailed,
 	"PullImage from image service failed":                                                  pullFailed,
 }
@@ -63,7 +65,7 @@ type entry struct {
 	step     step
 	pod, uid string
 	rule     episode.Rule
-	// text is the message of a rejection, or the name of an emptyDir.
+	// text is the message of a rejection, the name of an emptyDir, or the ID of an image.
 	text  string
 	bytes int64
 	// pods are those that were listed.
@@ -111,6 +113,9 @@ func parse(line []byte) (e entry, ok bool) {
 		return e, e.pod != "" && e.rule != episode.Unknown && !strings.EqualFold(v["operation"], "resize")
 	case imageDeleted:
 		e.bytes = episode.Quantity(v["size"])
+		e.text = strings.Clone(v["imageID"])
+	case imageStays:
+		e.text = strings.Clone(v["image"])
 	case pullFailed:
 		return e, strings.Contains(v["err"], "no space left on device")
 	}

@@ -60,7 +60,11 @@ func (s Span) AddTo(n *episode.Node) (out []episode.Eviction) {
 		case rejected:
 			out = append(out, e.eviction(n.Name))
 		case imageDeleted:
-			log.Images = append(log.Images, episode.DeletedImage{At: e.at, Bytes: e.bytes})
+			log.Images = append(log.Images, episode.DeletedImage{At: e.at, Bytes: e.bytes, ID: e.text})
+		case imageStays: // the kubelet logs a deletion before it tries
+			if last := len(log.Images) - 1; last >= 0 && log.Images[last].ID == e.text {
+				log.Images = log.Images[:last]
+			}
 		case pullFailed:
 			log.FailedPulls = append(log.FailedPulls, e.at)
 		case emptyDir:
