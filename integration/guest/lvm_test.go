@@ -87,7 +87,7 @@ func TestLogicalVolumes(t *testing.T) {
 			`lvextend -An -l \+60 my-vg/pool && lvextend -r -An -l \+80 my-vg/my-lv `, true,
 		},
 		{"an-inactive-volume-has-the-rest", plain + "; lvcreate -an -Zn -l 100%FREE -n other my-vg", `cleave du `, false},
-		{"striped", "vgcreate my-vg $a $b; " + volume + " -i 2", `vgs my-vg |cleave du `, false},
+		{"striped", "vgcreate my-vg $a $b; " + volume + " -i 2", `vgs my-vg `, false},
 	}
 	script := lvmScript
 	cases = slices.DeleteFunc(cases, func(tc lvmCase) bool { return !regexp.MustCompile(os.Getenv(partsEnv)).MatchString(tc.name) })

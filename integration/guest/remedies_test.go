@@ -156,3 +156,25 @@ func TestRemediesWithoutInstall(t *testing.T) {
 		n.await("cleave status -o json", `"machine": {\s+"installs": true`)
 	}
 }
+
+// TestRemediesForRepeatedImages: the kubelet collects images when it starts. After the third time the verdict names the
+// image, and with its FIX the image stays.
+func TestRemediesForRepeatedImages(t *testing.T) {
+	n := bootForRemedies(t, `printf 'imageGCHighThresholdPercent: 2\nimageGCLowThresholdPercent: 1\nimageMinimumGCAge: 1ms\n' >>/etc/kubernetes/kubelet.yaml`, "overlayfs")
+	const count = "ctr -n k8s.io images ls -q | grep -c " + largeImage
+	const restart = "systemctl reset-failed kubelet; systemctl restart kubelet"
+	const bringBack = "ctr -n k8s.io images import --local /opt/large.tar; sleep 1"
+	n.await(count, `^0\b`)
+	for range 2 {
+		n.lacks(n.await("cleave", "No disk is short"), "times in")
+		n.sh(bringBack + "; " + restart)
+		n.await(count, `^0\b`)
+	}
+	n.await("cleave", `\nIMAGES the kubelet has deleted the image sha256:\w+ .* 3 times in (?s:.*)after its next pull`)
+	n.sh(bringBack)
+	n.follow(n.await("cleave", "deleted the image "+largeImage), "ctr ")
+	n.sh(restart)
+	n.await(`journalctl -o cat _PID=$(systemctl show -P MainPID kubelet) | grep -i "garbage collection failed"`, "failed")
+	n.await(count, `^1\b`)
+	n.lacks(n.await("cleave", "No disk is short"), "times in")
+}

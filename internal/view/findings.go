@@ -24,6 +24,7 @@ func (s Status) Detect(now time.Time) finding.Findings {
 	facts.KernelLimits = s.KernelLimits
 	facts.Volumes = s.VolumeFaults
 	facts.NearLimits = s.NearLimits
+	facts.RepeatedImages = s.RepeatedImages
 	if s.Health.At.IsZero() && s.Direct == nil && s.Runtime.Error != "" { // an older daemon tells only this
 		facts.Health.Runtime.Name = runtimes.At(s.Runtime.Endpoint).Name
 		facts.Health.Runtime.Down = "does not answer"

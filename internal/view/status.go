@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
@@ -108,6 +109,8 @@ type Status struct {
 	NearLimits []podusage.NearLimit `json:"nearLimits,omitempty"`
 	// Unpullable are the unused images that can't be pulled again; nil if there are none.
 	Unpullable *Unpullable `json:"unpullable,omitempty"`
+	// RepeatedImages are those that the kubelet keeps deleting, as of the last request for its last episode.
+	RepeatedImages []episode.RepeatedImage `json:"repeatedImages,omitempty"`
 	// Prunable is what could be deleted; nil unless [api.SurveyPath] was asked a moment ago, or a command needed it.
 	Prunable *fix.Prunable `json:"prunable,omitempty"`
 	// Surroundings are known for as long as Prunable is.

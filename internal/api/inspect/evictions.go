@@ -77,7 +77,9 @@ func (in *Inspector) findLastEpisode(ctx context.Context) {
 	} else if n.PressureSince.Sub(at) > episode.Pause {
 		at = n.PressureSince
 	}
-	in.history.rememberEpisode(in.withJournal(ctx, f, n, end, err, at, quickBytes))
+	f = in.withJournal(ctx, f, n, end, err, at, quickBytes)
+	in.history.rememberEpisode(f)
+	in.findRepeatedImages(ctx, f.Node(n.Name).Log)
 }
 
 // lastEviction is the end of the last episode, or of the last one that a pod was in; zero if there is none.

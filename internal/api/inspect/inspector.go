@@ -12,11 +12,13 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc/logged"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage/meter"
 	"github.com/cleave-cri/cleave/internal/daemon/reclaiming"
@@ -79,11 +81,12 @@ type Inspector struct {
 	Unpullable *unpullable.Images
 	LastUsage  *lastusage.Memory
 
-	cfg       config.Config
-	log       *zap.Logger
-	startedAt time.Time
-	node      node.Live
-	observer  *node.Observer
+	cfg          config.Config
+	log          *zap.Logger
+	startedAt    time.Time
+	node         node.Live
+	observer     *node.Observer
+	imageService runtimeapi.ImageServiceClient
 	// dry plans where Reclaim is nil.
 	dry plan.Planner
 	// journalReaders bounds the processes that requests start.
@@ -94,6 +97,7 @@ type Inspector struct {
 	evicted     evictedPods
 	logs        logspeed.Meter
 	hostWriters hostwriters.Tracker
+	repeated    atomic.Pointer[[]episode.RepeatedImage]
 
 	// These find what the ledger lacks, in the background, and keep their last results.
 	images   *imagestore.Sizes
@@ -120,11 +124,12 @@ func New(o Options) *Inspector {
 	cfg, n := o.Config, o.Node
 	in := &Inspector{
 		cfg: cfg, log: o.Log, startedAt: o.StartedAt, node: n, observer: o.Observer,
-		dry:     plan.NewPlanner(n, o.Store, reclaimer.Dry(cfg, n, o.Runtime, o.Store)),
-		history: newHistoryKeeper(),
-		images:  imagestore.NewSizes(o.Store, o.Log.Named("images")),
-		largest: largest.New(n, cfg.Measure.MaxCorePercent, o.workers, o.Observer.Largest),
-		pods:    meter.New(n),
+		dry:          plan.NewPlanner(n, o.Store, reclaimer.Dry(cfg, n, o.Runtime, o.Store)),
+		history:      newHistoryKeeper(),
+		imageService: runtimeapi.NewImageServiceClient(o.Runtime),
+		images:       imagestore.NewSizes(o.Store, o.Log.Named("images")),
+		largest:      largest.New(n, cfg.Measure.MaxCorePercent, o.workers, o.Observer.Largest),
+		pods:         meter.New(n),
 	}
 	in.journalReaders = semaphore.NewWeighted(mostJournalReaders)
 	in.LastUsage = lastusage.New(n, in.largest)

@@ -70,6 +70,7 @@ func (in *Inspector) statusOf(state *node.State) view.Status {
 	s = in.grouped(s, state)
 	s.Holders = ranked(s)
 	s.Prunable, s.PodSpecs = in.prunable.Current(), fix.PodSpecs(s.Holders, in.node.Pods())
+	s.RepeatedImages = in.repeatedImages()
 	s.NearLimits = meter.NearLimits(state, in.node.Pods())
 	described := s.Described()
 	for i, h := range s.Holders {

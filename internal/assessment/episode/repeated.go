@@ -26,6 +26,9 @@ type RepeatedImage struct {
 	Last  time.Time `json:"last"`
 	// InShortage says that a disk was below an eviction threshold at one of them.
 	InShortage bool `json:"inShortage,omitempty"`
+	// Present says that the runtime has it now, and Pinned that the kubelet leaves it alone. The journal has neither.
+	Present bool `json:"present,omitempty"`
+	Pinned  bool `json:"pinned,omitempty"`
 }
 
 // Repeated returns the images that were deleted at least three times in the last day, the most often first.

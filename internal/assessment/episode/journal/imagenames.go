@@ -23,7 +23,7 @@ func ImageNames(ctx context.Context, ids []string, until time.Time) map[string]s
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	cmd := exec.CommandContext(ctx, "journalctl", "--quiet", "--no-pager", "--all", "--reverse", "--output=cat",
-		fmt.Sprint("--until=@", until.Unix()+1), "_SYSTEMD_UNIT=containerd.service", "_SYSTEMD_UNIT=snap.microk8s.daemon-containerd.service")
+		fmt.Sprint("--until=@", until.Unix()+1), "_SYSTEMD_UNIT=containerd.service")
 	cmd.Env = []string{"SYSTEMD_COLORS=0"}
 	out, err := cmd.StdoutPipe()
 	if err != nil || cmd.Start() != nil {

@@ -57,6 +57,7 @@ func detectors() []detector {
 		{PodsWait, podsWait, nil},
 		{Soon, soon, nil},
 		{Unpullable, unpullable, nil},
+		{RepeatedImage, repeatedImage, nil},
 		{Tight, tight, nil},
 		{NearLimit, nearLimit, nil},
 	}

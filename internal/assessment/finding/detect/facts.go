@@ -5,6 +5,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
+	"github.com/cleave-cri/cleave/internal/assessment/episode"
 	"github.com/cleave-cri/cleave/internal/assessment/podusage"
 )
 
@@ -34,6 +35,8 @@ type Facts struct {
 	Volumes    assessment.VolumeFaults
 	NearLimits []podusage.NearLimit
 	Unpullable UnpullableImages
+	// RepeatedImages are those that the kubelet keeps deleting, the most often first.
+	RepeatedImages []episode.RepeatedImage
 }
 
 // Filesystem is one whose space is assessed.
