@@ -58,3 +58,50 @@ func TestForecast(t *testing.T) {
 		})
 	}
 }
+
+// TestForecastOfAWriterThatBeganLately: slower growth before it must not delay the forecast of a shortage that is minutes away.
+func TestForecastOfAWriterThatBeganLately(t *testing.T) {
+	t.Parallel()
+	const mi, upload, uploadSeconds = 1 << 20, 6 << 20, 150
+	for _, tc := range []struct {
+		name string
+		// Before the upload the disk has grown by perSecond for so many seconds. file is written once, as the upload begins.
+		seconds, perSecond, file int64
+		// free is what is left above the threshold in the end.
+		free        int64
+		wantSeconds float64
+	}{
+		{"on a quiet disk", 210, 0, 0, 900 * mi, 150},
+		{"after other pods", 210, 2 * mi, 0, 900 * mi, 150},
+		{"after other pods and one large file", 210, 2 * mi, 500 * mi, 900 * mi, 150},
+		{"after hours of a slow leak", 5 * 3600, mi / 4, 0, 900 * mi, 150},
+		{"a burst far from the threshold leaves the forecast to the leak", 5 * 3600, mi / 4, 0, 9000 * mi, 36000},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			var trend Trend
+			var now Sample
+			end := tc.seconds + uploadSeconds
+			used := func(second int64) int64 {
+				if second < tc.seconds {
+					return second * tc.perSecond
+				}
+				return tc.seconds*tc.perSecond + tc.file + (second-tc.seconds)*upload
+			}
+			for second := int64(0); second <= end; second += 10 {
+				now = Sample{At: time.Unix(1e9+second, 0), ID: "nodefs", Available: Amount{Bytes: tc.free + used(end) - used(second)}}
+				if second >= tc.seconds {
+					now.Owners = []Part{{Name: "media/upload", Amount: Amount{Bytes: (second - tc.seconds) * upload}}}
+				}
+				trend = trend.With([]Sample{now})
+			}
+			got := trend.Forecast(now, Amount{})
+			if got == nil || math.Abs(got.InSeconds-tc.wantSeconds) > tc.wantSeconds/10 {
+				t.Fatalf("%+v, want %v s", got, tc.wantSeconds)
+			}
+			if imminent := tc.wantSeconds <= Imminent.Seconds(); imminent && got.GrowerPerHour < upload*3600*8/10 {
+				t.Errorf("%+v, want the upload with about %d an hour", got, upload*3600)
+			}
+		})
+	}
+}
