@@ -84,8 +84,41 @@ func TestFoldersOfOneName(t *testing.T) {
 	said := onBareMachine(t, `put() { mkdir -p node/$1; fallocate -l $2M node/$1/data; }
 		put var/lib/mysql 70; put backup/var/lib/mysql 50; put ci/store/runc-overlayfs 90; cleave; echo ===
 		touch node/ci/store/cache.db; cleave`)
-	matches(t, said[0], ` database files in /var/lib/mysql +70\.0Mi`, ` database files in /backup/var/lib/mysql +50\.0Mi`, `!BuildKit`)
+	matches(t, said[0], ` database files +70\.0Mi`, ` backups +50\.0Mi`, `!BuildKit`)
 	matches(t, said[1], `\nWHO +BuildKit's cache +90\.0Mi, do not delete: /ci/store 90`, `\nFIX .*buildctl prune`)
+}
+
+// TestBackupsKeepTheirSum: copies of well-known data were listed one by one as the data itself, and their folder not at all.
+func TestBackupsKeepTheirSum(t *testing.T) {
+	t.Parallel()
+	const helpers = `put() { mkdir -p node/$1; fallocate -l $2M node/$1/data; }
+		copies() { put $1/var/lib/etcd $2; put $1/var/lib/docker $2; put $1/pvc-1_shop_db $2; put $1/etc $2; }
+		disk() { mkdir -p node/$1; truncate -s 32M image; mkfs.ext4 -q -m 0 -O ^has_journal image; mount -o loop image node/$1; }
+		`
+	const torn = `!etcd's data|Docker's data|claim shop|do not delete`
+	for _, tc := range []struct {
+		name, script string
+		want         []string
+	}{
+		{"named as backups", `copies backup 52; cleave; cleave du /backup`, []string{
+			`\nWHO +backups +208\.\dMi, may be the only copy: /backup 208\.\dMi\n`, `\nLOOK +cleave du /backup\s`, `\nFIX .*backups in /backup `, torn,
+		}},
+		{"a copy of the root on the root disk", `copies srv/keep 52; cleave`, []string{`\nWHO +backups +208\.\dMi, [^:]*: /srv/keep 208`, torn}},
+		{"one for each date", `for day in 1 2 3; do put srv/pv/2026-01-0$day/pvc-1_shop_db 70; done; cleave`, []string{
+			`\nWHO +backups +210\.\dMi`, `\nLOOK +cleave du /srv/pv\s`, torn,
+		}},
+		{"generations on another disk", `disk mnt/usb; copies mnt/usb/mon 3; copies mnt/usb/tue 3; cleave`, []string{`\nWHO +backups +24\.\dMi`, torn}},
+		{"moved to another disk", `disk mnt/ssd; put mnt/ssd/k8s/var/lib/etcd 15; put mnt/ssd/k8s/pvc-1_shop_db 10; cleave`, []string{
+			`\nWHO +etcd's data +15\.0Mi, do not delete`, ` claim shop/db +10\.0Mi`, `!backups`,
+		}},
+		{"linked from its usual place", `put backup/var/lib/etcd 210; mkdir -p node/var/lib; ln -s /backup/var/lib/etcd node/var/lib; cleave`, []string{
+			`\nWHO +etcd's data +210\.0Mi, do not delete`,
+		}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			matches(t, onBareMachine(t, helpers+tc.script)[0], tc.want...)
+		})
+	}
 }
 
 // TestBuilderInAHostPath: its folder keeps its owner when it has ended, but not beside another workload that may write there.

@@ -26,6 +26,9 @@ func (d Data) Mark() string {
 	if d == Outside() {
 		return "on its host"
 	}
+	if d.IsBackups() {
+		return "may be the only copy"
+	}
 	if d.Keep {
 		return "do not delete"
 	}
@@ -78,11 +81,21 @@ var table = [...]struct {
 }
 
 // Lookup returns the data that a file or folder is, or is a part of. The path is absolute and clean.
+// For a copy in a directory that is named like one of backups, it returns that directory as [Backups].
 func Lookup(file string) (_ Data, ok bool) {
+	d, above, ok := match(file)
+	if copies, ok := backupsAmong(above); ok {
+		return copies, true
+	}
+	return d, ok
+}
+
+// match returns the data of the first row that matches a path, and the names of the directories above the match.
+func match(file string) (_ Data, above []string, ok bool) {
 	names := strings.Split(file, "/")
 	for _, row := range &table {
 		for pattern := range strings.FieldsSeq(row.folders) {
-			end := find(names, pattern)
+			from, end := find(names, pattern)
 			if end == 0 {
 				continue
 			}
@@ -90,21 +103,27 @@ func Lookup(file string) (_ Data, ok bool) {
 			if row.name == volume {
 				d.Name, d.Kind = volumeName(names[end-1])
 			}
-			return d, true
+			return d, names[:from], true
 		}
 	}
-	return Data{}, false
+	return Data{}, nil, false
 }
 
-// SameAs says that two roots are parts of one thing, as Longhorn's replicas in one folder are. The same name alone does
-// not: one may be a backup, or another instance.
+// SameAs says that two roots are parts of one thing, as Longhorn's replicas or backups in one folder are. The same name
+// alone does not: one may be another instance.
 func (d Data) SameAs(other Data) bool {
 	parent := path.Dir(d.Root)
-	return d.Name == other.Name && parent == path.Dir(other.Root) && (path.Base(parent) == "replicas" || path.Base(parent) == "member")
+	if d.Name != other.Name || parent != path.Dir(other.Root) {
+		return false
+	}
+	if d.IsBackups() {
+		return parent != "/"
+	}
+	return path.Base(parent) == "replicas" || path.Base(parent) == "member"
 }
 
-// find returns the index after the first names that match a pattern; 0 if none do.
-func find(names []string, pattern string) int {
+// find returns the range of the first names that match a pattern; end is 0 if none do.
+func find(names []string, pattern string) (from, end int) {
 	for from := range names {
 		for i, rest := from, pattern; i < len(names); i++ {
 			element, after, more := strings.Cut(rest, "/")
@@ -112,11 +131,11 @@ func find(names []string, pattern string) int {
 				break
 			}
 			if rest = after; !more {
-				return i + 1
+				return from, i + 1
 			}
 		}
 	}
-	return 0
+	return 0, 0
 }
 
 // volumeName names the volume in a folder. local-path calls its folders VOLUME_NAMESPACE_CLAIM.

@@ -21,6 +21,8 @@ func TestLookup(t *testing.T) {
 		{"/mnt/ssd/replicas/" + pv + "-0a1b2c3d", "", "Longhorn's data", true},
 		{"/var/log/journal", "/1/system.journal", "the journal", false},
 		{"/data/" + pv + "_shop_db", "/var/log/journal", "claim shop/db", true},
+		{"/var/lib/hostpath-provisioner/backup/db", "", "persistent volume db", true},
+		{"/data/pvc-7_backup_db", "/backup/var/lib/mysql", "claim backup/db", true},
 		{below: "/srv/backup/var/log/journal"},
 		{below: "/var/lib/etcdctl"},
 		{below: "/usr/lib/docker"},
@@ -33,6 +35,28 @@ func TestLookup(t *testing.T) {
 			_, isRoot := At(tc.root, t.TempDir())
 			if ok != (tc.name != "") || d.Name != tc.name || d.Root != tc.root || d.Keep != tc.keep || ok != isRoot {
 				t.Errorf("got %+v, want %+v", d, tc)
+			}
+		})
+	}
+}
+
+func TestBackups(t *testing.T) {
+	t.Parallel()
+	for file, want := range map[string]string{
+		"/backup/var/lib/etcd/member/snap/db":           "/backup",
+		"/srv/Backups/2026-01-04/var/lib/docker":        "/srv/Backups",
+		"/home/ops/node1.bak/pvc-7_shop_db":             "/home/ops/node1.bak",
+		"/srv/nightly/20260104T0300/etcd-main/member":   "/srv/nightly/20260104T0300",
+		"/backup/var/lib/rancher/k3s/storage/pvc-7_a_b": "/backup",
+		"/mnt/bakery/var/lib/etcd":                      "",
+		"/mnt/disk20260104a/var/lib/etcd":               "",
+		"/backup/monday.tar":                            "",
+	} {
+		t.Run(file, func(t *testing.T) {
+			t.Parallel()
+			got, _ := Lookup(file)
+			if isBackup := got.Name == "backups"; isBackup != (want != "") || isBackup && got.Root != want {
+				t.Errorf("got %+v, want backups in %q", got, want)
 			}
 		})
 	}

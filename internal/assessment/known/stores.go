@@ -2,6 +2,7 @@ package known
 
 import (
 	"os"
+	"path"
 	"slices"
 	"strings"
 )
@@ -28,9 +29,32 @@ var stores = [...]struct{ usual, has string }{
 // deepestStore is how many levels below the root stores are looked for.
 const deepestStore = 7
 
-// At is the data whose root a folder is, by its path or else by the names in it. reach leads to it from this process.
+// Of is [Lookup] that also knows a store by the names in it. reach leads to the folder from this process.
+func Of(folder, reach string) (_ Data, ok bool) {
+	if d, ok := Lookup(folder); ok {
+		return d, true
+	}
+	store, ok := At(folder, reach)
+	if !ok {
+		return Data{}, false
+	}
+	if copies, ok := backupsAmong(strings.Split(path.Dir(folder), "/")); ok {
+		return copies, true
+	}
+	return store, true
+}
+
+// Resembled is the data that a folder has or is a part of, be it the original or a copy. reach is as for [Of].
+func Resembled(folder, reach string) (_ Data, ok bool) {
+	if d, _, ok := match(folder); ok {
+		return d, true
+	}
+	return At(folder, reach)
+}
+
+// At is the data whose root a folder is, by its path or else by the names in it. It may be a copy. reach is as for [Of].
 func At(folder, reach string) (_ Data, ok bool) {
-	if d, ok := Lookup(folder); ok || strings.Count(folder, "/") > deepestStore {
+	if d, _, ok := match(folder); ok || strings.Count(folder, "/") > deepestStore {
 		return d, ok && d.Root == folder
 	}
 	missing := func(name string) bool { _, err := os.Lstat(reach + "/" + name); return err != nil }

@@ -132,7 +132,7 @@ type Found struct {
 	Files   []Held `json:"files,omitempty"`
 	// Patterns are the largest sets of files in one folder whose names differ only in numbers, dates and IDs.
 	Patterns []Held `json:"patterns,omitempty"`
-	// Known are the folders in it that have [known.Data].
+	// Known are the folders in it that have [known.Data], or may have backups of such data.
 	Known []Held `json:"known,omitempty"`
 	// Mounts is how many mounts in it were left out.
 	Mounts int64 `json:"mountsLeftOut,omitempty"`
@@ -312,8 +312,9 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 	}
 	if p.OnHost != "" {
 		opt.Mark = func(below string) bool {
-			_, ok := known.At(filepath.Join(p.OnHost, below), p.Path+below)
-			return ok
+			onHost, reach := filepath.Join(p.OnHost, below), p.Path+below
+			_, ok := known.At(onHost, reach)
+			return ok || known.MayHaveBackups(onHost, reach)
 		}
 	}
 	got, err := s.find(ctx, p.Path, opt, order, r.Most)

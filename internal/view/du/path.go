@@ -60,6 +60,7 @@ func (s *Searcher) SearchPath(ctx context.Context, r Request, folder string, own
 		return Tree{}, fmt.Errorf("search %s: %s", termtext.Name(folder), cmp.Or(strings.Join(report.Problems, "; "), "it is gone"))
 	}
 	f, paths := report.Places[0], []string{root}
+	f.Known = slices.DeleteFunc(f.Known, func(h Held) bool { return !isRootOfData(filepath.Join(root, termtext.Unname(h.Path))) })
 	f.Known = f.Known[:min(len(f.Known), r.Most)]
 	for _, h := range slices.Concat(f.Folders, f.Files, f.Patterns, f.Known) {
 		paths = append(paths, filepath.Join(root, termtext.Unname(h.Path)))
@@ -69,10 +70,8 @@ func (s *Searcher) SearchPath(ctx context.Context, r Request, folder string, own
 		for _, h := range list {
 			path := filepath.Join(root, termtext.Unname(h.Path))
 			e := Entry{Held: Held{termtext.Name(path), h.Bytes, h.Inodes}, Owner: termtext.Name(ownerOf[path])}
-			if d, ok := known.Lookup(e.Path); ok {
+			if d, ok := known.Of(e.Path, path); ok {
 				e.Data = &d
-			} else if store, ok := known.At(e.Path, path); ok {
-				e.Data = &store
 			}
 			out = append(out, e)
 		}
@@ -82,6 +81,12 @@ func (s *Searcher) SearchPath(ctx context.Context, r Request, folder string, own
 		Entry: entries(Held{Bytes: f.Bytes, Inodes: f.Inodes})[0], Partial: report.Partial, Problems: report.Problems, Mounts: f.Mounts, ByInodes: r.ByInodes,
 		Folders: entries(f.Folders...), Files: entries(f.Files...), Patterns: entries(f.Patterns...), Known: entries(f.Known...),
 	}, nil
+}
+
+// isRootOfData reports whether a folder has known data, or a copy of it.
+func isRootOfData(folder string) bool {
+	_, ok := known.At(folder, folder)
+	return ok
 }
 
 // resolve returns the absolute path of a folder, without symlinks.

@@ -27,7 +27,7 @@ func TestManyClaimsAreOneLine(t *testing.T) {
 	t.Parallel()
 	roots := []node.KnownUsage{{Path: "/data/pvc-1_a_b", Bytes: 30}, {Path: "/data/pvc-2_a_c", Bytes: 20}, {Path: "/data/pvc-3_a_d", Bytes: 20}}
 	all := append([]node.KnownUsage{{Path: "/data", Bytes: 80}, {Path: "/data/old", Bytes: 7}}, roots...)
-	got := divided(node.Holder{Name: node.HolderNone, Bytes: 85}, knownParts(view.Disk{}, t.TempDir(), roots, all, false))
+	got := divided(node.Holder{Name: node.HolderNone, Bytes: 85}, knownParts(view.Disk{}, knownRoots(node.Host{Root: t.TempDir()}, roots), all, false))
 	if len(got) != 2 || got[0].Name != "3 claims" || got[0].Bytes != 70 || !got[0].Data.Keep {
 		t.Fatalf("%+v", got)
 	}

@@ -94,7 +94,7 @@ func inUnowned(state *node.State, device string, r du.Report) result {
 		}
 	}
 	by := view.Disk{Disk: assessment.Disk{Device: device, Inodes: r.ByInodes}}
-	list, parts := mostOf(slices.Clone(all), r.ByInodes), knownParts(by, state.Host.Root, withoutWritten(roots, writers), all, r.Partial)
+	list, parts := mostOf(slices.Clone(all), r.ByInodes), knownParts(by, knownRoots(state.Host, withoutWritten(roots, writers)), all, r.Partial)
 	if g, ok := outside(state, by, r, writers); ok {
 		if len(parts) == 0 {
 			parts = []view.Group{{Holder: node.Holder{Largest: list}}}
@@ -154,34 +154,33 @@ func subtract(from *node.KnownUsage, k node.KnownUsage) {
 	from.Bytes, from.Inodes = from.Bytes-min(k.Bytes, from.Bytes), from.Inodes-min(k.Inodes, from.Inodes)
 }
 
-// knownParts divides the largest folders and files among those roots that have known data. The last part is the rest,
+// subtractIfAbove subtracts a part from a directory that contains it.
+func subtractIfAbove(directory *node.KnownUsage, part node.KnownUsage) {
+	if fsstats.Within(part.Path, directory.Path) {
+		subtract(directory, part)
+	}
+}
+
+// knownParts divides the largest folders and files among the roots of known data. The last part is the rest,
 // and has no figures. There are none if nothing is known.
-func knownParts(by view.Disk, hostRoot string, roots, all []node.KnownUsage, partial bool) (parts []view.Group) {
-	slices.SortStableFunc(roots, func(a, b node.KnownUsage) int { return cmp.Compare(len(b.Path), len(a.Path)) }) // k3s's folder has claims in it
+func knownParts(by view.Disk, roots []knownRoot, all []node.KnownUsage, partial bool) (parts []view.Group) {
+	slices.SortStableFunc(roots, func(a, b knownRoot) int { return cmp.Compare(len(b.Path), len(a.Path)) }) // k3s's folder has claims in it
 	for i := range roots {
-		root := roots[i]
-		data, ok := known.Lookup(termtext.Unname(root.Path))
-		if !ok {
-			data, ok = known.At(termtext.Unname(root.Path), hostRoot+termtext.Unname(root.Path))
-		}
-		if !ok {
-			continue
-		}
+		root, data := roots[i].KnownUsage, roots[i].data
 		inside, outside := []node.KnownUsage{root}, all[:0:0]
 		for _, k := range all {
-			if fsstats.Within(k.Path, root.Path) {
-				inside = append(inside, k)
-			} else {
+			if !fsstats.Within(k.Path, root.Path) {
 				outside = append(outside, k)
+			} else if !data.IsBackups() { // those are named as a whole
+				inside = append(inside, k)
 			}
 		}
 		all = outside
-		for _, list := range [][]node.KnownUsage{all, roots[i+1:]} {
-			for j := range list {
-				if fsstats.Within(root.Path, list[j].Path) {
-					subtract(&list[j], root)
-				}
-			}
+		for j := range all {
+			subtractIfAbove(&all[j], root)
+		}
+		for j := i + 1; j < len(roots); j++ {
+			subtractIfAbove(&roots[j].KnownUsage, root)
 		}
 		part := view.Group{Data: &data, Holder: node.Holder{
 			Name: data.Name, Device: by.Device, Bytes: root.Bytes, Inodes: root.Inodes, AtLeast: partial, Largest: mostOf(inside, by.Inodes),
@@ -194,6 +193,11 @@ func knownParts(by view.Disk, hostRoot string, roots, all []node.KnownUsage, par
 	}
 	if len(parts) == 0 {
 		return nil
+	}
+	for _, g := range parts {
+		if g.Data.IsBackups() && len(g.Largest) > 1 { // several generations side by side
+			g.Data.Root = filepath.Dir(g.Data.Root)
+		}
 	}
 	for i, g := range parts {
 		if slices.ContainsFunc(parts, func(other view.Group) bool { return other.Data.Name == g.Data.Name && other.Data != g.Data }) {
