@@ -3,12 +3,17 @@ package status
 import (
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/largetree"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -97,4 +102,26 @@ func TestOwnersOfASlowDisk(t *testing.T) {
 	if out := verdict("second"); !strings.Contains(out, "WHO    shop/big") || !regexp.MustCompile(`GROWS [^\n]*shop/big`).MatchString(out) || strings.Contains(out, "HIDDEN") {
 		t.Error("want the pod as holder and writer")
 	}
+}
+
+// TestAClaimThatIsNotMeasuredYet: while the daemon walked a large claim, FIX advised deleting its files as having no owner.
+func TestAClaimThatIsNotMeasuredYet(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, layout{
+		disks: []disk.FS{disk.Ext4, disk.Ext4}, on: map[area]int{volumeData: 1}, mkfs: []string{"-O", "^has_journal", "-b", "4096"},
+		configure: func(c *config.Config, _ map[area]string) { c.Filesystems.MinAvailablePercent = 5 },
+	})
+	claim := filepath.Join(n.paths[volumeData], "pvc-0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0_shop_files")
+	testnode.Must(t, n.Cleave.Stop(t.Context())) // or it names this test as the writer
+	placeFile(t, claim+"/table", 240)
+	testnode.Must(t, largetree.Make(t.Context(), n.Run, claim+"/tree", 3000, 1), n.Cleave.Start(t.Context()))
+	enter, err := largetree.Slow(n.Run, n.filesystem(t, volumeData).Device, 100)
+	testnode.Must(t, err)
+	daemon := strconv.Itoa(testnode.Status(t.Context(), t, n.Cleave).PID)
+	testnode.Must(t, exec.CommandContext(t.Context(), "sh", "-ec", strings.Replace(enter, "echo 0", "echo "+daemon, 1)).Run())
+	n.start(t, "files", node.BusyboxImage, "exec sleep 1000", &runtimeapi.Mount{HostPath: claim, ContainerPath: "/data"})
+
+	verdict := n.soon(t, "status", `not measured yet +(at least )?2\d\d\.\dMi`)
+	matches(t, verdict, `\nFIX .*cleave has not measured yet`, `!without an owner|move or delete`)
+	matches(t, n.soon(t, "status", `\nWHO +shop/files +2\d\d\.\dMi in claim`), `!not measured yet`)
 }

@@ -118,7 +118,10 @@ func (a assessor) cause(h Holder) Cause {
 
 func (a assessor) grown(h Holder, by int64, since time.Time) Cause {
 	c, name := a.cause(h), h.Name
-	if h.ID == Unowned {
+	switch {
+	case h.ID == Unowned && h.AtLeast:
+		name = "usage that is not traced yet"
+	case h.ID == Unowned:
 		name = "usage without an owner"
 	}
 	c.Grown, c.Since = by, since

@@ -22,6 +22,9 @@ func (s Status) question(r Disk, d fix.Disk, h node.Holder) finding.Step {
 	ofHost := data.Name == known.Docker && s.Docker != nil && (s.Docker.Root == data.Root || s.dockersImages(h.Name))
 	var command, text string
 	switch spec := s.PodSpecs[h.UID]; {
+	case h.Name == Unmeasured:
+		command = s.commandsFor(r, s.Filesystem(r.Device), h)[0]
+		text = "shows the " + d.Format(a) + " that cleave has not measured yet; pods may need these files, so ask again before you delete any"
 	case data == known.Outside():
 		text = data.Ask
 	case ofHost:

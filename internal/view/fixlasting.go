@@ -62,7 +62,7 @@ func (s Status) remedy(r Disk, h node.Holder) string {
 	data := s.dataOf(r, h)
 	hostPath, mounted := s.hostPathOf(r, h)
 	switch prune, _ := data.Prune(); {
-	case data == known.Outside(), data.Name != "" && !data.Keep, h.Name == brokenPulls:
+	case data == known.Outside(), data.Name != "" && !data.Keep, h.Name == brokenPulls, h.Name == Unmeasured:
 		return ""
 	case mounted && (data.Name == "" || prune != ""):
 		return "give " + termtext.Name(hostPath.Owner) + " a claim in place of " + termtext.Name(hostPath.Path) + ", or put that on " + elsewhere + ": no limit covers a hostPath"

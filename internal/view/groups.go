@@ -25,13 +25,16 @@ type Group struct {
 	Data *known.Data `json:"data,omitempty"`
 }
 
-// Owners are the holders, with groups in place of what these stand for.
-func (s Status) Owners() []node.Holder {
-	out := slices.Clone(s.Holders)
+// Owners are the holders, with groups in place of what these stand for, and with [Unmeasured] apart from what has no owner.
+func (s Status) Owners() (out []node.Holder) {
+	grouped := slices.Clone(s.Holders)
 	for _, g := range s.Groups {
-		out = append(slices.DeleteFunc(out, func(h node.Holder) bool {
+		grouped = append(slices.DeleteFunc(grouped, func(h node.Holder) bool {
 			return h.ID() == g.ID() || h.Device == g.Device && slices.Contains(g.Pods, h.UID)
 		}), g.Holder)
+	}
+	for _, h := range grouped {
+		out = append(out, splitUnmeasured(h)...)
 	}
 	return out
 }

@@ -55,7 +55,7 @@ func (s Status) commandsFor(short Disk, f FilesystemStatus, holders ...node.Hold
 			add("cleave orphans")
 		case h.Name == node.HolderImages:
 			add("cleave images")
-		case h.Name == node.HolderNone:
+		case h.Name == node.HolderNone, h.Name == Unmeasured:
 			du(cmp.Or(short.mainFolder(h), f.Top, f.Mountpoint))
 		case len(h.Parts) > 0 && h.Parts[0].Class == node.ClassHostOpen:
 			add("lsof +L1")

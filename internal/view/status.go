@@ -361,7 +361,11 @@ func writeAccount(out *termtext.Writer, a FilesystemStatus, now time.Time) {
 	if a.UnattributedInodes != nil {
 		inodes = fmt.Sprintf("%d inodes", *a.UnattributedInodes)
 	}
-	tw.Printf("  %s\t%s\t%s\t\n", node.HolderNone, signedBytes(a.UnattributedBytes), inodes)
+	rest := node.HolderNone
+	if a.Unmeasured > 0 {
+		rest = Unmeasured + ", or " + node.HolderNone
+	}
+	tw.Printf("  %s\t%s\t%s\t\n", rest, signedBytes(a.UnattributedBytes), inodes)
 	_ = table.Flush() //nolint:errcheck // the error is kept in out
 	for _, k := range a.Known[:min(len(a.Known), shown)] {
 		out.Printf("    including %s: %s, %d inodes\n", k.Path, termtext.Bytes(k.Bytes), k.Inodes)

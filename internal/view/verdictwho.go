@@ -17,7 +17,7 @@ import (
 // addHolders says who uses a filesystem.
 func (s Status) addHolders(out *Lines, short Disk, f FilesystemStatus, holders []node.Holder, now time.Time) {
 	if len(holders) == 0 {
-		out.add("WHO", "not measured yet")
+		out.add("WHO", Unmeasured)
 		return
 	}
 	width := 0
@@ -34,9 +34,8 @@ func (s Status) addHolders(out *Lines, short Disk, f FilesystemStatus, holders [
 	s.addUnseen(out, short)
 }
 
-// amountAndPlace is [describe] for a line of WHO. What is left to measure is no lower bound.
+// amountAndPlace is [describe] for a line of WHO.
 func (s Status) amountAndPlace(short Disk, f FilesystemStatus, h node.Holder) string {
-	h.AtLeast = h.AtLeast && (h.Name != node.HolderNone || !s.Partial())
 	if len(s.GroupOf(h).Pods) > 0 && len(h.Parts) > 0 {
 		return describe(short, node.Holder{Bytes: h.Bytes, Inodes: h.Inodes, AtLeast: h.AtLeast}) + " in " + places(h.Parts[0])
 	}

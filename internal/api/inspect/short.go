@@ -52,7 +52,8 @@ func toSearch(s view.Status, disk view.Disk) []node.Holder {
 // isNamed says whether a holder, or a part of it, is among some owners.
 func isNamed(s view.Status, named []node.Holder, h node.Holder) bool {
 	return slices.ContainsFunc(named, func(owner node.Holder) bool {
-		return owner.ID() == h.ID() || h.Name == node.HolderNone && s.GroupOf(owner).Data != nil
+		unattributed := owner.Name == view.Unmeasured || s.GroupOf(owner).Data != nil
+		return owner.ID() == h.ID() || h.Name == node.HolderNone && unattributed
 	})
 }
 

@@ -104,7 +104,7 @@ func (in *Inspector) grouped(s view.Status, state *node.State) view.Status {
 		}
 		by := s.Measure(h.Device)
 		parts, searching := in.largest.PartsOf(h, by.Inodes)
-		if searching && slices.ContainsFunc(s.Named(by), func(top node.Holder) bool { return top.ID() == h.ID() }) {
+		if searching && isNamed(s, s.Named(by), h) {
 			s.Searching = append(s.Searching, h.Device)
 		}
 		s.Groups = append(s.Groups, parts...)

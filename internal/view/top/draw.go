@@ -278,6 +278,9 @@ func (v View) holderLines() (out [][3]string) {
 		switch h.Kind { // JSON has the released names
 		case notAttributed:
 			h.Kind = node.HolderNone
+			if h.Unmeasured {
+				h.Kind = view.Unmeasured
+			}
 		case string(owners.Unknown):
 			h.Kind = "folder of no pod"
 		}

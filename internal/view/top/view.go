@@ -89,6 +89,8 @@ type Holder struct {
 	Bytes  uint64 `json:"bytes"`
 	// AtLeast says that it is a lower bound: a part has no figure yet, or an incomplete one.
 	AtLeast bool `json:"atLeast,omitempty"`
+	// Unmeasured says that what is not attributed includes owners that have no figure yet.
+	Unmeasured bool `json:"unmeasured,omitempty"`
 }
 
 // Candidate is something that would be deleted if a signal's threshold were met.
@@ -176,7 +178,7 @@ func holders(p *node.State) []Holder {
 		for _, k := range a.Known { // these have lines of their own
 			rest -= clamp.Int64(k.Bytes)
 		}
-		out = append(out, Holder{Kind: notAttributed, Device: device.String(), Bytes: clamp.Uint64(rest)})
+		out = append(out, Holder{Kind: notAttributed, Device: device.String(), Bytes: clamp.Uint64(rest), Unmeasured: a.Unmeasured > 0})
 	}
 	out = slices.DeleteFunc(out, func(h Holder) bool { return h.Bytes == 0 })
 	slices.SortFunc(out, func(a, b Holder) int {
