@@ -100,7 +100,9 @@ func TestViewOfAFillingNode(t *testing.T) {
 	testnode.Must(t, n.Cleave.Stop(ctx))
 	b.Shows(".problem", "cleave is not running")
 	testnode.Must(t, n.Cleave.Start(ctx))
+	b.Shows("dt.warning:first-child", "SOON")
 	b.Shows(".row", "shop/thumbs 240.")
+	b.Shows("dt.grave:first-child", "SHORT")
 	b.Shows(".legend li", "shop/thumbs 240.")
 	b.Shows("dl", "WHO shop/thumbs 240.")
 	b.Shows("dl", "/srv/backup 30.0Mi")
@@ -109,7 +111,7 @@ func TestViewOfAFillingNode(t *testing.T) {
 	testnode.Must(t, syscall.Statfs(root, &st))
 	free, capacity := st.Bavail*uint64(st.Bsize), st.Blocks*uint64(st.Bsize)
 	b.Shows(".short", fmt.Sprintf("%s free of %s the kubelet evicts below %s", termtext.Bytes(free), termtext.Bytes(capacity), termtext.Bytes(capacity*4/10)))
-	const plot = `document.querySelector('.plot')` // the first: containerd's state has a chart too
+	const plot = `document.querySelector('.plot')`
 	b.Until(plot + `.querySelectorAll('.mark.started[title*="cleave"]').length === 2 && ` + plot + `.querySelector('polyline.kubelet')`)
 	screenshots(t, b, "view")
 
@@ -131,6 +133,9 @@ func TestViewOfAFillingNode(t *testing.T) {
 	b.Press("End")
 	b.Click("button", "Kinds")
 	b.Shows(".legend li", "pods' volumes 60.0Mi")
+	b.Until("document.querySelectorAll('.plot').length === 1") // the disk of containerd's state has room
+	b.Click(".folded button", "over time")
+	b.Until("document.querySelectorAll('.plot').length === 2")
 	b.Click("button", "Inodes")
 	b.Shows(".free", fmt.Sprintf("free of %d inodes", st.Files))
 	testnode.Must(t, server.Signal(syscall.SIGTERM))

@@ -49,7 +49,8 @@ func (n *Node) handler(a access) http.Handler {
 				http.Error(w, err.Error(), http.StatusBadRequest)
 				return
 			}
-			p, err := n.page(r.Context(), period, nil)
+			past := n.evictions.get(r.Context(), period, evictionsWait, n.readEvictions)
+			p, err := n.page(r.Context(), period, past, nil)
 			p.RefreshSeconds = refresh.Seconds()
 			send(w, contentType, encode, p, err)
 		}

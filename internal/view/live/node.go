@@ -39,9 +39,10 @@ type Node struct {
 	// Brief, unless nil, is told whether the last question for the status was for the verdict alone.
 	Brief *atomic.Bool
 
-	peer     api.Peer
-	stateDir string
-	searches searches
+	peer      api.Peer
+	stateDir  string
+	searches  searches
+	evictions evictionsCache
 
 	// turn is held while cleave is asked, and guards the answers below. Waiting for it can be
 	// cancelled.
@@ -106,9 +107,9 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 	})), nil
 }
 
-// page shows the last period, with the events of a timeline if one is given. It needs cleave or the
-// history, and names the one that is missing.
-func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain.Timeline) (webpage.Page, error) {
+// page shows the last period, with past evictions, or with the events of a timeline if one is given. It needs
+// cleave or the history, and names the one that is missing.
+func (n *Node) page(ctx context.Context, period time.Duration, past pastEvictions, timeline *explain.Timeline) (webpage.Page, error) {
 	select {
 	case n.turn <- struct{}{}:
 		defer func() { <-n.turn }()
@@ -123,8 +124,13 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 	if unanswered != nil && unread != nil {
 		return webpage.Page{}, errors.Join(unanswered, unread)
 	}
+	if len(h.Events) >= archive.KeptEvents {
+		past.incomplete = cmp.Or(past.incomplete, "the history has only its newest events; `cleave timeline` may have more")
+	}
+	h.Events = past.addTo(h.Events)
+	s.Last = view.Later(s.Last, past.last)
 	if timeline != nil {
-		h.Events = timeline.Events
+		h.Events, past.incomplete = timeline.Events, timeline.Note
 	}
 	var p webpage.Panel
 	if unanswered != nil {
@@ -133,10 +139,12 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 		present := s.Samples(now)
 		for i := range present {
 			present[i].Step = 2 * archive.Step // h may have been read a step ago, which is no gap
+			present[i].Owners = slices.DeleteFunc(present[i].Owners, isUnmeasured)
 		}
 		h.Samples = slices.Concat(h.Samples, present)
 		p = Panel(s, now, h, begin(h, from, now), now)
 	}
+	p.Incomplete = past.incomplete
 	if s.Direct != nil && unread != nil {
 		unread = errors.New("there is no history: only a running cleave keeps one")
 	}
@@ -163,14 +171,16 @@ func begin(h archive.History, from, first time.Time) time.Time {
 // Report is the page for a file: a period, or all of the history for 0, with the folders of the
 // largest owners, and the events of a timeline if one is given.
 func (n *Node) Report(ctx context.Context, period time.Duration, t *explain.Timeline) (webpage.Page, error) {
-	page, err := n.page(ctx, cmp.Or(max(period, 0), archive.Kept), t)
+	period = cmp.Or(max(period, 0), archive.Kept)
+	var past pastEvictions
+	if t == nil {
+		past = n.evictions.get(ctx, period, searchLimit, n.readEvictions)
+	}
+	page, err := n.page(ctx, period, past, t)
 	if err != nil {
 		return page, err
 	}
 	p := &page.Panels[0]
-	if t != nil && t.Note != "" {
-		p.Problems = append(p.Problems, t.Note)
-	}
 	ctx, cancel := context.WithTimeout(ctx, searchLimit)
 	defer cancel()
 	for _, d := range p.Disks {

@@ -1,8 +1,11 @@
 package live
 
 import (
+	"slices"
 	"time"
 
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/assessment/history"
 	"github.com/cleave-cri/cleave/internal/assessment/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -13,8 +16,9 @@ import (
 // Panel shows the status of one moment with a period of history.
 func Panel(s view.Status, at time.Time, h archive.History, from, until time.Time) webpage.Panel {
 	var disks []webpage.Disk
-	for _, f := range s.ByUrgency() {
+	for i, f := range s.ByUrgency() {
 		d := Disk(s, f, at)
+		d.Folded = i > 0 && !ofConcern(s, f, h.Of(d.ID))
 		d.Next = s.Next(f)
 		if next := s.NextPods(f); next != nil {
 			for _, p := range next.Pods {
@@ -25,11 +29,22 @@ func Panel(s view.Status, at time.Time, h archive.History, from, until time.Time
 	}
 	p := webpage.NewPanel(h, from, until, disks)
 	p.Layout, p.Problems = s.LayoutText(), s.Problems(at)
-	for _, line := range s.VerdictLines(at) {
-		p.Summary = append(p.Summary, webpage.Line{Label: line.Label, Text: line.Body()})
-	}
+	p.Summary = summary(s, at)
 	return p
 }
+
+// ofConcern reports whether a filesystem has pods' files or images, is not fine now, or was short in one of its samples.
+func ofConcern(s view.Status, f view.FilesystemStatus, samples []history.Sample) bool {
+	hasUsualRole := slices.ContainsFunc(f.Roles, func(role fsstats.Role) bool { return !role.Further() })
+	hasProblem := slices.ContainsFunc(s.Assessment.On(f.Device.String()), func(d assessment.Disk) bool { return d.State != assessment.OK })
+	wasShort := slices.ContainsFunc(samples, func(past history.Sample) bool {
+		return assessment.WasShort(past, false) || assessment.WasShort(past, true)
+	})
+	return hasUsualRole || hasProblem || wasShort
+}
+
+// isUnmeasured reports whether an owner is the unattributed usage of a disk on which some owners have no figure yet.
+func isUnmeasured(owner history.Part) bool { return owner.ID == node.HolderNone && owner.AtLeast }
 
 // Disk is a filesystem of a status with its owners, the largest first.
 func Disk(s view.Status, f view.FilesystemStatus, at time.Time) webpage.Disk {
@@ -42,7 +57,10 @@ func Disk(s view.Status, f view.FilesystemStatus, at time.Time) webpage.Disk {
 	}
 	for _, owner := range d.Largest(len(d.Owners)).Owners {
 		t := webpage.Tile{Name: owner.Name, Bytes: owner.Bytes, Inodes: owner.Inodes}
-		for _, h := range named[owner.Name] {
+		if isUnmeasured(owner) {
+			t.Name = view.Unmeasured
+		}
+		for _, h := range named[t.Name] {
 			addParts(&t, h)
 		}
 		d.Tiles = append(d.Tiles, t)

@@ -33,7 +33,7 @@ func (n *Node) ServeSocket(ctx context.Context, out io.Writer, path string) erro
 	if os.Geteuid() != 0 {
 		return errors.New("serve the page: its socket and cleave's are root's: run it as root")
 	}
-	page, err := n.page(ctx, defaultPeriod, nil)
+	page, err := n.page(ctx, defaultPeriod, pastEvictions{}, nil)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (n *Node) ServeTCP(ctx context.Context, out io.Writer, address string) erro
 	if err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
 		return fmt.Errorf("serve the page on %q: give the host and port that the browser will use, such as localhost:8080", address)
 	}
-	if _, err := n.page(ctx, defaultPeriod, nil); err != nil {
+	if _, err := n.page(ctx, defaultPeriod, pastEvictions{}, nil); err != nil {
 		return err
 	}
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", address)

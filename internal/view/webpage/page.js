@@ -58,7 +58,7 @@ function drawDisk(panel, disk) {
   const unit = unitOf(disk), total = disk.capacity[unit], free = disk.available[unit];
   const thresholds = (disk.thresholds ?? []).filter(t => t[unit] > 0);
   const short = isShort(disk, 'bytes') ? 'space' : isShort(disk, 'inodes') && 'inodes';
-  return html('div', {class: 'disk' + (short ? ' short' : '')},
+  return html('div', {class: 'disk' + (short ? ' short' : '') + (disk.folded ? ' minor' : '')},
     html('ul', {class: 'roles'}, (disk.roles ?? []).map(r => html('li', {title: r}, contents[r] ?? r))),
     html('div', {class: 'card'},
       html('p', {}, html('b', {}, disk.name), ' ', html('span', {class: 'faint'}, disk.mountpoint),
@@ -77,6 +77,12 @@ function drawDisk(panel, disk) {
 function drawDetails(panel, disk, place) {
   const unit = unitOf(disk), items = list => list.map(text => html('li', {}, text));
   const search = data.refreshSeconds && searcher(disk, unit, place);
+  if (disk.folded && !place.unfolded) {
+    return html('section', {class: 'card folded', id: place.id}, html('button', {
+      id: place.id + '-unfold', click: () => { place.unfolded = true; draw(place.id + '-here'); },
+    }, `Show ${disk.name} over time, and who uses it`));
+  }
+  place.unfolded = true; // it does not close under the reader's eyes when its shortage has ended
   return html('section', {class: 'card details', id: place.id},
     html('div', {}, html('h3', {}, `${disk.name} over time`),
       drawChart(panel, disk, unit, choices.by, place)),
@@ -91,6 +97,7 @@ function drawDetails(panel, disk, place) {
 function drawEvents(panel, place) {
   const events = panel.events ?? [];
   return html('section', {class: 'card events'}, html('h3', {}, 'Evictions, deletions and starts'),
+    panel.incomplete && html('p', {class: 'warning'}, `This list may be incomplete: ${panel.incomplete}`),
     !events.length && html('p', {class: 'faint'}, 'None is recorded for this period.'),
     html('ul', {}, events.slice(0, place.all ? undefined : listedEvents).map(e => html('li', {},
       html('span', {class: 'faint'}, clock(panel, e.at)), ' ',
@@ -107,8 +114,8 @@ function drawPanel(panel, i) {
     html('div', {}, panel.title && html('h2', {}, panel.title),
       panel.problems?.map(text => html('p', {class: 'problem'}, text)),
       panel.summary && html('dl', {class: 'card'}, panel.summary.map(l => [
-        l.label && html('dt', {class: l.label === 'SHORT' ? 'evicted' : ''}, l.label),
-        html('dd', {}, l.text.split(/ {2,}/).map(text => [html('span', {}, text), ' ']))]))),
+        l.label && html('dt', {class: l.severity ?? ''}, l.label),
+        html('dd', {class: l.severity ?? ''}, l.text.split(/ {2,}/).map(text => [html('span', {}, text), ' ']))]))),
     html('div', {}, disks.length && html('h2', {}, 'Disks ', html('small', {class: 'faint'}, panel.layout)),
       html('div', {class: 'disks'}, disks.map(d => drawDisk(panel, d)))),
     html('div', {}, disks.map(d => drawDetails(panel, d, placeOf(`p${i}-${d.id}`))),

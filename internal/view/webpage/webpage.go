@@ -38,13 +38,26 @@ type Panel struct {
 	Events  []Event `json:"events,omitempty"`
 	// OmittedEvents is how many more there are.
 	OmittedEvents int `json:"omittedEvents,omitempty"`
+	// Incomplete says why Events may lack evictions; empty if it has all.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // Line is a text with a label, which is empty if the line continues the one before.
 type Line struct {
 	Label string `json:"label"`
 	Text  string `json:"text"`
+	// Severity is empty for a line that is not marked.
+	Severity Severity `json:"severity,omitempty"`
 }
+
+// Severity is how a line is marked. Its values are classes of page.css.
+type Severity string
+
+// The severities.
+const (
+	Grave   Severity = "grave"
+	Warning Severity = "warning"
+)
 
 // Disk is a filesystem at one moment, with its chart.
 type Disk struct {
@@ -54,6 +67,8 @@ type Disk struct {
 	ShortInodes bool `json:"shortInodes,omitempty"`
 	// Fullest says that the moment is the fullest of the period, not its end.
 	Fullest bool `json:"fullest,omitempty"`
+	// Folded says that its chart and owners are shown only on request.
+	Folded bool `json:"folded,omitempty"`
 	// Device is for requests for folders.
 	Device     string `json:"device,omitempty"`
 	Mountpoint string `json:"mountpoint,omitempty"`

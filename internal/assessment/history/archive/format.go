@@ -24,6 +24,8 @@ const (
 	Step = 10 * time.Second
 	// Kept is how far the samples go back.
 	Kept = 7 * 24 * time.Hour
+	// KeptEvents is how many events the file has: the newest.
+	KeptEvents = 1024
 
 	mark      = "cleaveHI" // followed by the version (4)
 	version   = 1
@@ -49,7 +51,7 @@ func sampleRings() [3]ring {
 	}
 }
 
-func eventRing() ring { return ring{offset: 1024 * pageBytes, slots: 1024, slotBytes: 1024} }
+func eventRing() ring { return ring{offset: 1024 * pageBytes, slots: KeptEvents, slotBytes: 1024} }
 
 func (r ring) place(number int64) int64 { return r.offset + number%r.slots*r.slotBytes }
 
