@@ -135,6 +135,7 @@ func (n *Node) page(ctx context.Context, period time.Duration, past pastEviction
 	var p webpage.Panel
 	if unanswered != nil {
 		p = webpage.NewPanel(h, begin(h, from, now), now, nil)
+		fold(p.Disks, h, nil)
 	} else {
 		present := s.Samples(now)
 		for i := range present {

@@ -16,9 +16,8 @@ import (
 // Panel shows the status of one moment with a period of history.
 func Panel(s view.Status, at time.Time, h archive.History, from, until time.Time) webpage.Panel {
 	var disks []webpage.Disk
-	for i, f := range s.ByUrgency() {
+	for _, f := range s.ByUrgency() {
 		d := Disk(s, f, at)
-		d.Folded = i > 0 && !ofConcern(s, f, h.Of(d.ID))
 		d.Next = s.Next(f)
 		if next := s.NextPods(f); next != nil {
 			for _, p := range next.Pods {
@@ -30,17 +29,21 @@ func Panel(s view.Status, at time.Time, h archive.History, from, until time.Time
 	p := webpage.NewPanel(h, from, until, disks)
 	p.Layout, p.Problems = s.LayoutText(), s.Problems(at)
 	p.Summary = summary(s, at)
+	fold(p.Disks, h, s.Assessment)
 	return p
 }
 
-// ofConcern reports whether a filesystem has pods' files or images, is not fine now, or was short in one of its samples.
-func ofConcern(s view.Status, f view.FilesystemStatus, samples []history.Sample) bool {
-	hasUsualRole := slices.ContainsFunc(f.Roles, func(role fsstats.Role) bool { return !role.Further() })
-	hasProblem := slices.ContainsFunc(s.Assessment.On(f.Device.String()), func(d assessment.Disk) bool { return d.State != assessment.OK })
-	wasShort := slices.ContainsFunc(samples, func(past history.Sample) bool {
-		return assessment.WasShort(past, false) || assessment.WasShort(past, true)
-	})
-	return hasUsualRole || hasProblem || wasShort
+// fold folds the further disks that are of no concern. The first disk stays open. now is nil without a running cleave.
+func fold(disks []webpage.Disk, h archive.History, now assessment.Disks) {
+	for i, d := range disks {
+		hasUsualRole := slices.ContainsFunc(d.Roles, func(role string) bool { return !fsstats.Role(role).Further() })
+		hasProblem := slices.ContainsFunc(now.On(d.Device), func(a assessment.Disk) bool { return a.State != assessment.OK })
+		wasShort := slices.ContainsFunc(h.Of(d.ID), func(past history.Sample) bool {
+			return assessment.WasShort(past, false) || assessment.WasShort(past, true)
+		})
+		ofConcern := hasUsualRole || hasProblem || wasShort
+		disks[i].Folded = i > 0 && !ofConcern
+	}
 }
 
 // isUnmeasured reports whether an owner is the unattributed usage of a disk on which some owners have no figure yet.
