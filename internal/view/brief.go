@@ -90,7 +90,7 @@ func (s Status) largestOn(f FilesystemStatus) string {
 	for i, h := range all {
 		if i < shownHolders && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
 			name := s.nameOf(h) + " "
-			if h.AtLeast && h.Name != node.HolderNone {
+			if h.AtLeast {
 				name += "≥ "
 			}
 			names = append(names, name+by.Format(by.amountOf(h))+s.unused(by, h))
@@ -99,11 +99,8 @@ func (s Status) largestOn(f FilesystemStatus) string {
 	return cmp.Or(strings.Join(names, ", "), "-")
 }
 
-// nameOf is [node.Holder.Label], but does not say of what is still being measured that it has no owner.
+// nameOf is [node.Holder.Label] as the verdict prints it.
 func (s Status) nameOf(h node.Holder) string {
-	if h.Name == node.HolderNone && h.AtLeast && (s.Partial() || s.Problem == "") {
-		return "not measured yet"
-	}
 	if s.dockersImages(h.Name) {
 		return "Docker's images"
 	}

@@ -57,7 +57,7 @@ func TestSummaryBeginsWithTheNews(t *testing.T) {
 		want string
 	}{
 		{name: "healthy", want: "No"},
-		{name: "filling", shortIn: 3 * time.Minute, want: "SOON warning, No, WHO"},
+		{name: "filling", shortIn: 3 * time.Minute, want: "SOON warning, No"},
 		{name: "just evicted", last: evicted(17 * time.Second), want: "LAST warning, No"},
 		{name: "evicted yesterday", last: evicted(20 * time.Hour), want: "No, LAST"},
 		{name: "evicted, and a slow leak", last: evicted(time.Minute), shortIn: 50 * time.Hour, want: "LAST warning, SOON warning, No"},

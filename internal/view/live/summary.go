@@ -1,12 +1,14 @@
 package live
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/webpage"
 )
@@ -24,10 +26,11 @@ func summary(s view.Status, now time.Time) (out []webpage.Line) {
 			lines = moveBefore(lines, label, func(line gateway.Line) bool { return isRoutine(line) || slices.Contains(leading, line.Label) })
 		}
 	}
+	findings := s.Detect(now)
 	for _, line := range lines {
-		severity := severityOf(line.Label)
+		severity := severityOf(line.Label, findings)
 		if slices.Contains(leading, line.Label) {
-			severity = webpage.Warning
+			severity = cmp.Or(severity, webpage.Warning)
 		}
 		out = append(out, webpage.Line{Label: line.Label, Text: line.Body(), Severity: severity})
 	}
@@ -75,10 +78,18 @@ func moveBefore(lines []gateway.Line, label string, match func(gateway.Line) boo
 	return slices.Insert(others, at, moved...)
 }
 
-func severityOf(label string) webpage.Severity {
-	switch label {
-	case "STOP", "STUCK", "BROKEN", "SHORT":
+// severityOf returns the mark for the lines with a label: that of its gravest finding.
+func severityOf(label string, findings finding.Findings) webpage.Severity {
+	i := slices.IndexFunc(findings, func(f finding.Finding) bool { return f.Label == label })
+	if i < 0 {
+		return ""
+	}
+	switch findings[i].Severity {
+	case finding.Critical, finding.Error:
 		return webpage.Grave
+	case finding.Warning:
+		return webpage.Warning
+	case finding.Info:
 	}
 	return ""
 }

@@ -77,12 +77,11 @@ function drawDisk(panel, disk) {
 function drawDetails(panel, disk, place) {
   const unit = unitOf(disk), items = list => list.map(text => html('li', {}, text));
   const search = data.refreshSeconds && searcher(disk, unit, place);
-  if (disk.folded && !place.unfolded) {
+  if (disk.folded && !place.unfolded && !place.path.length) {
     return html('section', {class: 'card folded', id: place.id}, html('button', {
       id: place.id + '-unfold', click: () => { place.unfolded = true; draw(place.id + '-here'); },
     }, `Show ${disk.name} over time, and who uses it`));
   }
-  place.unfolded = true; // it does not close under the reader's eyes when its shortage has ended
   return html('section', {class: 'card details', id: place.id},
     html('div', {}, html('h3', {}, `${disk.name} over time`),
       drawChart(panel, disk, unit, choices.by, place)),
