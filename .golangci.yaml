@@ -233,6 +233,7 @@ linters:
           allow:
             - github.com/cleave-cri/cleave/internal/assessment$
             - github.com/cleave-cri/cleave/internal/assessment/enospc$
+            - github.com/cleave-cri/cleave/internal/assessment/episode$
             - github.com/cleave-cri/cleave/internal/assessment/finding$
             - github.com/cleave-cri/cleave/internal/assessment/history$
             - github.com/cleave-cri/cleave/internal/assessment/podstart

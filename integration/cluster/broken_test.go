@@ -164,7 +164,8 @@ func (n *brokenNode) breakIn(w way) {
 func (n *brokenNode) assess(w way, r *wayResult) {
 	answer := n.ask()
 	n.t.Logf("cleave:\n%s", answer.text)
-	r.cause = regexp.MustCompile("(?s)" + w.cause).MatchString(answer.verdict())
+	verdict := strings.ReplaceAll(answer.verdict(), n.Name, "NODE") // the node's name tells the cause
+	r.cause = regexp.MustCompile("(?s)" + w.cause).MatchString(verdict)
 	if !r.cause {
 		n.t.Errorf("the verdict does not name the cause, %s", w.cause)
 	}

@@ -1,6 +1,15 @@
 package fleet
 
-import "github.com/cleave-cri/cleave/lab/kubeadm"
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cleave-cri/cleave/lab/kubeadm"
+)
 
 // TestBroken: the root of a node with the chart, without the proxy and without reclaim, turns read-only after an error.
 func TestBroken(t *testing.T) {

@@ -1,10 +1,20 @@
 package status
 
 import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/runtime"
-	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // breakable is a node with one running pod, and containerd's root on a disk of its own.
@@ -47,13 +57,12 @@ func (b breakable) sh(script string) {
 // begins checks the first line with the daemon and without, and returns the latter verdict. Both get one try.
 func (b breakable) begins(pattern string) string {
 	b.t.Helper()
-	var verdict []byte
-	for _, cmd := range []*exec.Cmd{b.Cleave.Command(b.t.Context(), "status"), b.alone(b.t, "status")} {
-		var err error
-		verdict, err = cmd.Output()
-		testnode.Must(b.t, err)
-		matches(b.t, string(verdict), "^"+pattern, "!k3s")
-	}
+	ofDaemon, err := testnode.Output(b.t.Context(), b.Cleave, "status")
+	testnode.Must(b.t, err)
+	matches(b.t, string(ofDaemon), "^"+pattern, "!k3s")
+	verdict, err := b.alone(b.t, "status").Output()
+	testnode.Must(b.t, err)
+	matches(b.t, string(verdict), "^"+pattern, "!k3s")
 	return string(verdict)
 }
 
@@ -61,9 +70,9 @@ func (b breakable) begins(pattern string) string {
 func (b breakable) isBroken(reason string, proven bool) {
 	b.t.Helper()
 	b.saysAlone(b.t, "doctor", fails, `\nfail .*`+reason)
-	var metrics bytes.Buffer
-	testnode.Must(b.t, api.Socket(b.Cleave.Config().Control.Endpoint.Path()).Ask(b.t.Context(), "ask for the metrics", http.MethodGet, api.MetricsPath, nil, &metrics))
-	matches(b.t, metrics.String(), `\ncleave_storage_broken `+map[bool]string{true: "1", false: "0"}[proven])
+	metrics, err := b.Cleave.Metrics(b.t.Context())
+	testnode.Must(b.t, err)
+	matches(b.t, metrics, `\ncleave_storage_broken `+map[bool]string{true: "1", false: "0"}[proven])
 }
 
 // mends runs the line of FIX that begins with a command, after which all is well.

@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/api"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -105,7 +106,7 @@ func TestDataWithoutItsService(t *testing.T) {
 
 	// Probes ask for the status, and start no search.
 	_, err := n.until(t, findLimit, func(s view.Status) error {
-		if len(s.Described()) != 1 || len(s.Described()[0].Top(s.Holders)) == 0 {
+		if len(s.Described()) != 1 || len(ranking.Top(s.Described()[0].Disk, s.Holders)) == 0 {
 			return errors.New(strings.Join(s.Verdict(time.Now()), "\n"))
 		}
 		return nil

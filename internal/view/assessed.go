@@ -8,6 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 )
 
 // Short is a filesystem that has less space or inodes available than the kubelet's threshold, or
@@ -108,7 +109,7 @@ func (s Status) Disks() []gateway.Disk {
 		f := s.Filesystem(d.Device)
 		row.Holds = contents(f.Roles)
 		row.Stuck = f.Stuck
-		if h, ok := (Disk{d}).largest(s.Owners()); ok {
+		if h, ok := ranking.Largest(d, s.Owners()); ok {
 			row.Largest = h.Label()
 		}
 	})

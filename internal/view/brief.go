@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 )
 
 // WriteBrief prints the verdict, the disks, and what keeps cleave from knowing or doing its work. [Status.WriteText]
@@ -84,11 +85,11 @@ func (s Status) writeDisks(out *termtext.Writer) {
 // largestOn names the holders that have most of a filesystem, and the largest pod in any case.
 func (s Status) largestOn(f FilesystemStatus) string {
 	by, owners := s.Measure(f.Device.String()), s.Owners()
-	all := by.Rank(owners)
+	all := ranking.Holders(by.Disk, owners)
 	pod := slices.IndexFunc(all, func(h node.Holder) bool { return h.UID != "" || len(s.GroupOf(h).Pods) > 0 })
 	var names []string
 	for i, h := range all {
-		if i < shownHolders && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
+		if i < ranking.MostNamed && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
 			name := s.nameOf(h) + " "
 			if h.AtLeast {
 				name += "≥ "

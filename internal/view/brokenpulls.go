@@ -3,6 +3,7 @@ package view
 import (
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 )
 
 // brokenPulls is the owner of what only the leases of broken pulls keep.
@@ -10,7 +11,7 @@ const brokenPulls = "broken pulls"
 
 // PullGroups divides the holder of images, under which the ledger has all of containerd's layers and downloads, if a
 // survey has found broken pulls among them. Its growth goes to the larger part.
-func (s Status) PullGroups() (out []Group) {
+func (s Status) PullGroups() (out []ranking.Group) {
 	for _, h := range s.Holders {
 		sum := s.Prunable.Of(h.Device, "broken-pulls")
 		if h.UID != "" || h.Name != node.HolderImages || sum.Bytes <= 0 {
@@ -21,7 +22,7 @@ func (s Status) PullGroups() (out []Group) {
 		if pulls.Bytes > h.Bytes {
 			pulls.Grew, h.Grew = h.Grew, nil
 		}
-		out = append(out, Group{Holder: pulls}, Group{Holder: h})
+		out = append(out, ranking.Group{Holder: pulls}, ranking.Group{Holder: h})
 	}
 	return out
 }

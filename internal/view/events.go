@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 )
 
 // Shortage describes the disk of a signal with so much available, as the first lines of `cleave status`
@@ -33,7 +34,7 @@ func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64, a
 	if text = d.In(s); acts && d.Mark() != nil && !d.Short() {
 		text += "; cleave acts early"
 	}
-	if h, ok := d.largest(s.Holders); ok {
+	if h, ok := ranking.Largest(d.Disk, s.Holders); ok {
 		who = d.publicly(h)
 	}
 	return text, who

@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment/fix"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 )
 
 // WithPruneFlags sets the flags that lead the suggested prunes to the same runtime and configuration.
@@ -33,7 +34,7 @@ func (s Status) WithFix() Status {
 		f := s.Filesystem(r.Device)
 		n.Targets = append(n.Targets, fix.Target{
 			Disk: r.Disk, Name: termtext.Name(f.Label()), HasImages: slices.Contains(f.Roles, fsstats.ImageFS), ReserveBytes: f.UsedReserveBytes(),
-			Holders: r.Rank(s.Owners()), Missing: s.missing(r, f),
+			Holders: ranking.Holders(r.Disk, s.Owners()), Missing: s.missing(r, f),
 			Others: slices.Concat(s.growSteps(r), s.unseenSteps(r), s.dockerSteps()), Lasting: s.lastingSteps(r),
 			Question: func(d fix.Disk, h node.Holder) finding.Step { return s.question(r, d, s.visible(r, h)) },
 		})

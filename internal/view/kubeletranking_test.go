@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/kube"
 )
 
@@ -36,17 +37,17 @@ func TestRankAsKubelet(t *testing.T) {
 	s.EvictionHard.Entries = map[string]kubelet.Setting[string]{"nodefs.available": {Value: "20%"}}
 	for endpoint, want := range map[string]string{"/run/cleave/cleave.sock": "logs", "/run/crio/crio.sock": "layer"} {
 		s.RuntimeEndpoint.Value = endpoint
-		k, err := RankAsKubelet(state, kube.Merge(api), false, now)
-		if got := k.Next(); err != nil || len(got) != 1 || !got[0].Met || got[0].Pods[0].Name != want {
+		k, err := ranking.AsKubelet(state, kube.Merge(api), false, now)
+		if got := KubeletRanking(k).Next(); err != nil || len(got) != 1 || !got[0].Met || got[0].Pods[0].Name != want {
 			t.Errorf("%s: %+v, %v; want %s first", endpoint, got, err, want)
 		}
 	}
 	s.RuntimeEndpoint.Value = "/run/cleave/cleave.sock"
-	if k, err := RankAsKubelet(state, kube.Merge(api), true, now); err != nil || k.Next()[0].Pods[0].Name != "layer" {
-		t.Errorf("with its own disk as the only one: %+v, %v", k.Next(), err)
+	if k, err := ranking.AsKubelet(state, kube.Merge(api), true, now); err != nil || KubeletRanking(k).Next()[0].Pods[0].Name != "layer" {
+		t.Errorf("with its own disk as the only one: %+v, %v", KubeletRanking(k).Next(), err)
 	}
 	api.AsOf, api.Problem = now.Add(-time.Hour), "connection refused"
-	if _, err := RankAsKubelet(state, kube.Merge(api), false, now); err == nil || !strings.Contains(err.Error(), "unknown: the API server has not listed them (connection refused)") {
+	if _, err := ranking.AsKubelet(state, kube.Merge(api), false, now); err == nil || !strings.Contains(err.Error(), "unknown: the API server has not listed them (connection refused)") {
 		t.Errorf("with an old list of pods: %v", err)
 	}
 }

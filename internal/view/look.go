@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 )
 
 // commands are the next ones to look further with.
@@ -43,7 +44,7 @@ func (s Status) commandsFor(short Disk, f FilesystemStatus, holders ...node.Hold
 				add("cleave explain " + shell.Quote(h.Namespace+"/"+h.Name))
 			}
 		case len(g.Pods) > 0:
-			if pods := slices.DeleteFunc(short.Rank(s.Holders), func(pod node.Holder) bool { return !slices.Contains(g.Pods, pod.UID) }); len(pods) > 0 {
+			if pods := slices.DeleteFunc(ranking.Holders(short.Disk, s.Holders), func(pod node.Holder) bool { return !slices.Contains(g.Pods, pod.UID) }); len(pods) > 0 {
 				du(pods[0].Name, "-n", pods[0].Namespace)
 			}
 		case g.Data != nil && g.Data.Root == "": // it is not on this node

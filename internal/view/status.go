@@ -25,6 +25,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/balance"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/internal/node/runtimes"
 	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
 	"github.com/cleave-cri/cleave/proxy"
@@ -99,7 +100,7 @@ type Status struct {
 	// Holders are those who use most of each filesystem, by space and by inodes.
 	Holders []node.Holder `json:"holders,omitempty"`
 	// Groups are what the verdict names in place of some holders.
-	Groups []Group `json:"groups,omitempty"`
+	Groups []ranking.Group `json:"groups,omitempty"`
 	// Searching are the devices on which the first search of what has no owner has not ended.
 	Searching []string `json:"searching,omitempty"`
 	assessment.VolumeFaults

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// shownHolders is how many holders are named for a filesystem, shownCommands how many commands.
-	shownHolders, shownCommands = 3, 3
+	// shownCommands is how many commands are named for a filesystem.
+	shownCommands = 3
 	// shownSteps is how many things that will be deleted are named.
 	shownSteps = 2
 )

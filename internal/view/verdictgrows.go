@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 )
 
 // causes are the lines of GROWS: one for each owner that has grown, and one for all that were only seen writing.
@@ -36,7 +37,7 @@ func (d Disk) writers() string { return d.rates(assessment.Cause.Writing) }
 func (d Disk) rates(of func(assessment.Cause) bool) string {
 	var names []string
 	for _, c := range d.Causes {
-		if of(c) && len(names) < shownHolders {
+		if of(c) && len(names) < ranking.MostNamed {
 			names = append(names, c.Name+" +"+d.Format(clamp.Uint64(c.PerSecond)))
 		}
 	}
@@ -66,7 +67,7 @@ func (s Status) addGrowing(out *Lines) {
 // writerFirst puts the holder that writes fastest before the others.
 func (s Status) writerFirst(d Disk, holders []node.Holder) []node.Holder {
 	for _, c := range d.Causes {
-		if h, ok := holderOf(c, d.Rank(s.Holders), nil); ok && c.Writing() && c.Owner != assessment.Unowned {
+		if h, ok := ranking.HolderOf(c, ranking.Holders(d.Disk, s.Holders), nil); ok && c.Writing() && c.Owner != assessment.Unowned {
 			return append([]node.Holder{h}, slices.DeleteFunc(slices.Clone(holders), func(other node.Holder) bool { return other.ID() == h.ID() })...)
 		}
 	}

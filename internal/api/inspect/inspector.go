@@ -33,6 +33,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/node/health"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	imagestore "github.com/cleave-cri/cleave/internal/node/store"
 	"github.com/cleave-cri/cleave/internal/node/unpullable"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -159,7 +160,8 @@ func (in *Inspector) survive(doing string) {
 
 // rankAsKubelet ranks the pods of a node state as the kubelet does.
 func (in *Inspector) rankAsKubelet(state *node.State) (view.KubeletRanking, error) {
-	return view.RankAsKubelet(state, in.node.Pods(), in.imagesUnwatched(), time.Now())
+	ranked, err := ranking.AsKubelet(state, in.node.Pods(), in.imagesUnwatched(), time.Now())
+	return view.KubeletRanking(ranked), err
 }
 
 func (in *Inspector) imagesUnwatched() bool {

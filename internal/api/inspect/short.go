@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/balance"
 	"github.com/cleave-cri/cleave/internal/node/owners"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/largest"
 )
@@ -46,7 +47,7 @@ func (in *Inspector) searchDescribed(ctx context.Context, r view.SearchRequest) 
 // toSearch are the holders whose folders the verdict names on a disk.
 func toSearch(s view.Status, disk view.Disk) []node.Holder {
 	named := s.Named(disk)
-	return slices.DeleteFunc(disk.Rank(s.Holders), func(h node.Holder) bool { return !isNamed(s, named, h) })
+	return slices.DeleteFunc(ranking.Holders(disk.Disk, s.Holders), func(h node.Holder) bool { return !isNamed(s, named, h) })
 }
 
 // isNamed says whether a holder, or a part of it, is among some owners.

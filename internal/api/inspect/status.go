@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	imagestore "github.com/cleave-cri/cleave/internal/node/store"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/largest"
@@ -121,8 +122,8 @@ func ranked(status view.Status) (out []node.Holder) {
 	}
 	for _, d := range disks {
 		named, represented := status.Named(d), map[int]bool{-1: true} // by the index of the group
-		for i, h := range d.Rank(status.Holders) {
-			group := slices.IndexFunc(status.Groups, func(g view.Group) bool { return g.Device == h.Device && slices.Contains(g.Pods, h.UID) })
+		for i, h := range ranking.Holders(d.Disk, status.Holders) {
+			group := slices.IndexFunc(status.Groups, func(g ranking.Group) bool { return g.Device == h.Device && slices.Contains(g.Pods, h.UID) })
 			cause := slices.ContainsFunc(d.Causes, func(c assessment.Cause) bool { return c.Owner == h.OwnerID() })
 			if !there[h.ID()] && (i < rankedHolders || cause || !represented[group] || isNamed(status, named, h)) {
 				there[h.ID()], out = true, append(out, h)

@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 )
@@ -91,7 +92,7 @@ type result struct {
 	size uint64
 	list []node.KnownUsage
 	// parts divide what has no owner, as [knownParts] returns them.
-	parts []view.Group
+	parts []ranking.Group
 	// took is how long the search took.
 	took time.Duration
 	// total is what a complete search has counted.
@@ -134,7 +135,7 @@ func (c *Finder) Of(h node.Holder, inodes bool) (list []node.KnownUsage, ok bool
 }
 
 // PartsOf divides what has no owner among its known parts. searching says that a search has yet to find them.
-func (c *Finder) PartsOf(h node.Holder, inodes bool) (parts []view.Group, searching bool) {
+func (c *Finder) PartsOf(h node.Holder, inodes bool) (parts []ranking.Group, searching bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f, there := c.found[subject{h.ID(), inodes}]; there && !f.expired(time.Now()) {

@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/clamp"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 )
@@ -97,7 +98,7 @@ func inUnowned(state *node.State, device string, r du.Report) result {
 	list, parts := mostOf(slices.Clone(all), r.ByInodes), knownParts(by, knownRoots(state.Host, withoutWritten(roots, writers)), all, r.Partial)
 	if g, ok := outside(state, by, r, writers); ok {
 		if len(parts) == 0 {
-			parts = []view.Group{{Holder: node.Holder{Largest: list}}}
+			parts = []ranking.Group{{Holder: node.Holder{Largest: list}}}
 		}
 		parts = slices.Insert(parts, len(parts)-1, g)
 	}
@@ -105,15 +106,15 @@ func inUnowned(state *node.State, device string, r du.Report) result {
 }
 
 // outside is what a complete search has not found on a node that is a container, if that is much.
-func outside(state *node.State, by view.Disk, r du.Report, writers node.Ledger) (_ view.Group, ok bool) {
+func outside(state *node.State, by view.Disk, r du.Report, writers node.Ledger) (_ ranking.Group, ok bool) {
 	// A mount of a single file, such as /etc/hosts, can't be searched at all.
 	cut := slices.ContainsFunc(r.Places, func(p du.Found) bool { return p.Partial && p.Inodes > 1 })
 	if cut || len(r.Places) < len(Unowned(state, by.Device)) || !state.Host.SeesOnlyPart(by.Device) {
-		return view.Group{}, false
+		return ranking.Group{}, false
 	}
 	var unseen node.KnownUsage
 	var used uint64
-	for _, h := range by.Rank(state.Holders()) {
+	for _, h := range ranking.Holders(by.Disk, state.Holders()) {
 		if used += by.Pick(h.Bytes, h.Inodes); h.Name == node.HolderNone && !h.AtLeast {
 			unseen = node.KnownUsage{Bytes: h.Bytes, Inodes: h.Inodes}
 		}
@@ -125,7 +126,7 @@ func outside(state *node.State, by view.Disk, r du.Report, writers node.Ledger) 
 		subtract(&unseen, node.KnownUsage{Bytes: clamp.Uint64(p.Bytes), Inodes: clamp.Uint64(p.Inodes)})
 	}
 	data := known.Outside()
-	return view.Group{Data: &data, Holder: node.Holder{Name: data.Name, Device: by.Device, Bytes: unseen.Bytes, Inodes: unseen.Inodes}}, by.Pick(unseen.Bytes, unseen.Inodes) > used/4
+	return ranking.Group{Data: &data, Holder: node.Holder{Name: data.Name, Device: by.Device, Bytes: unseen.Bytes, Inodes: unseen.Inodes}}, by.Pick(unseen.Bytes, unseen.Inodes) > used/4
 }
 
 // withoutWritten subtracts what writers have from folders and files.
@@ -163,7 +164,7 @@ func subtractIfAbove(directory *node.KnownUsage, part node.KnownUsage) {
 
 // knownParts divides the largest folders and files among the roots of known data. The last part is the rest,
 // and has no figures. There are none if nothing is known.
-func knownParts(by view.Disk, roots []knownRoot, all []node.KnownUsage, partial bool) (parts []view.Group) {
+func knownParts(by view.Disk, roots []knownRoot, all []node.KnownUsage, partial bool) (parts []ranking.Group) {
 	slices.SortStableFunc(roots, func(a, b knownRoot) int { return cmp.Compare(len(b.Path), len(a.Path)) }) // k3s's folder has claims in it
 	for i := range roots {
 		root, data := roots[i].KnownUsage, roots[i].data
@@ -182,11 +183,11 @@ func knownParts(by view.Disk, roots []knownRoot, all []node.KnownUsage, partial 
 		for j := i + 1; j < len(roots); j++ {
 			subtractIfAbove(&roots[j].KnownUsage, root)
 		}
-		part := view.Group{Data: &data, Holder: node.Holder{
+		part := ranking.Group{Data: &data, Holder: node.Holder{
 			Name: data.Name, Device: by.Device, Bytes: root.Bytes, Inodes: root.Inodes, AtLeast: partial, Largest: mostOf(inside, by.Inodes),
 		}}
-		if j := slices.IndexFunc(parts, func(g view.Group) bool { return g.Data.SameAs(data) }); j >= 0 {
-			parts[j] = by.Sum([]view.Group{parts[j], part})
+		if j := slices.IndexFunc(parts, func(g ranking.Group) bool { return g.Data.SameAs(data) }); j >= 0 {
+			parts[j] = ranking.Sum(by.Disk, []ranking.Group{parts[j], part})
 		} else {
 			parts = append(parts, part)
 		}
@@ -200,20 +201,20 @@ func knownParts(by view.Disk, roots []knownRoot, all []node.KnownUsage, partial 
 		}
 	}
 	for i, g := range parts {
-		if slices.ContainsFunc(parts, func(other view.Group) bool { return other.Data.Name == g.Data.Name && other.Data != g.Data }) {
+		if slices.ContainsFunc(parts, func(other ranking.Group) bool { return other.Data.Name == g.Data.Name && other.Data != g.Data }) {
 			parts[i].Name += " in " + g.Data.Root
 		}
 	}
-	parts = by.Merge(parts, func(g view.Group) string { return g.Data.Kind })
-	return append(parts, view.Group{Holder: node.Holder{Largest: mostOf(all, by.Inodes)}})
+	parts = ranking.Merge(by.Disk, parts, func(g ranking.Group) string { return g.Data.Kind })
+	return append(parts, ranking.Group{Holder: node.Holder{Largest: mostOf(all, by.Inodes)}})
 }
 
 // divided gives the parts their shares of what has no owner now, which may be less than at the search.
-func divided(rest node.Holder, parts []view.Group) (out []view.Group) {
+func divided(rest node.Holder, parts []ranking.Group) (out []ranking.Group) {
 	for _, g := range parts {
 		if g.Data == nil {
 			rest.Largest, rest.Grew = g.Largest, restGrowth(rest)
-			return append(out, view.Group{Holder: rest})
+			return append(out, ranking.Group{Holder: rest})
 		}
 		g.Bytes, g.Inodes = min(g.Bytes, rest.Bytes), min(g.Inodes, rest.Inodes)
 		rest.Bytes, rest.Inodes, out = rest.Bytes-g.Bytes, rest.Inodes-g.Inodes, append(out, g)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/internal/view/largest"
@@ -89,8 +90,8 @@ func (m *Memory) Remember(ctx context.Context, short view.Disk, holders []node.H
 			pods = append(pods, view.Evictable(h))
 		}
 	}
-	top := short.Top(pods)
-	for _, h := range short.Rank(pods) {
+	top := ranking.Top(short.Disk, pods)
+	for _, h := range ranking.Holders(short.Disk, pods) {
 		last, now := m.of(h.UID), podUsage{size: short.Pick(h.Bytes, h.Inodes), at: time.Now()}
 		searched := slices.ContainsFunc(top, func(t node.Holder) bool { return t.UID == h.UID })
 		switch {
