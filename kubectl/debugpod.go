@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 
 	"github.com/cleave-cri/cleave/internal/api/gateway"
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 )
 
 const (
@@ -253,6 +254,7 @@ func (c *Cluster) remove(ctx context.Context, job *batchv1.Job) {
 // awaitRunning waits until the Job's pod runs, or will not.
 func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job, pulls bool) (pod corev1.Pod, _ error) {
 	warning, within, why := "", startWithin, "containerd may hang"
+	var waiting podstart.Wait
 	if pulls {
 		within, why = pullWithin, "its image may wait for another pull, or containerd may hang"
 	}
@@ -271,14 +273,26 @@ func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job, pulls bool
 		if pod = list.Items[0]; pod.Status.Phase == corev1.PodRunning {
 			return true, nil
 		}
-		warning = cmp.Or(c.lastWarning(ctx, pod.ObjectMeta), "its kubelet has not reported on it")
+		waiting = podstart.Wait{Pod: pod.Namespace + "/" + pod.Name, Since: time.Now(), Error: c.lastWarning(ctx, pod.ObjectMeta)}
+		warning = cmp.Or(waiting.Error, "its kubelet has not reported on it")
 		return false, notStarting(pod, warning)
 	})
 	if wait.Interrupted(err) || errors.Is(err, context.DeadlineExceeded) {
 		err = cmp.Or(context.Cause(ctx), fmt.Errorf("%w within %s: %s", errNotStarted, within, warning))
 	}
+	if err != nil && waiting.Error != "" {
+		err = waitError{err, waiting}
+	}
 	return pod, err
 }
+
+// waitError is the error of a pod that has not started, with the kubelet's last warning about it.
+type waitError struct {
+	error
+	wait podstart.Wait
+}
+
+func (e waitError) Unwrap() error { return e.error }
 
 // notStarting says why a pod will not run; nil while it still may.
 func notStarting(pod corev1.Pod, warning string) error {
@@ -291,6 +305,8 @@ func notStarting(pod corev1.Pod, warning string) error {
 		return fmt.Errorf("%w: %s", errNotStarted, pod.Status.Message)
 	case strings.Contains(warning, "no space left on device"):
 		return fmt.Errorf("%w: the node's disk has no space left, not even for root", errNotStarted)
+	case podstart.Wait{Error: warning}.Cause() == podstart.Storage:
+		return fmt.Errorf("%w: %s", errNotStarted, warning)
 	case strings.Contains(warning, "hostPath type check failed"):
 		return fmt.Errorf("%w: the node lacks the files of a shell; name cleave's image with --image", errNotStarted)
 	}

@@ -62,7 +62,7 @@ func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, qu
 	f, end, err := c.reach(ctx, node, false)
 	if err != nil {
 		if path == gateway.StatusPath && !c.JSON && ctx.Err() == nil && (errors.Is(err, errNotStarted) || errors.Is(err, errNoMachine) || errors.Is(err, errMayNot)) {
-			fmt.Fprint(w, c.kubeletsView(ctx, node))
+			fmt.Fprint(w, c.kubeletsView(ctx, node, err))
 		}
 		return orOnTheNode(err, "cleave")
 	}

@@ -93,7 +93,8 @@ func underPressure(node *corev1.Node) bool {
 }
 
 // kubeletsView is the text for a node on which no pod can run; empty if its kubelet can't be asked either.
-func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
+// notStarted is the error of the plugin's own pod.
+func (c *Cluster) kubeletsView(ctx context.Context, node string, notStarted error) string {
 	ctx, cancel := context.WithTimeout(ctx, slowStart) // a kubelet waits for a containerd that hangs
 	defer cancel()
 	object, err := c.node(ctx, node)
@@ -101,6 +102,9 @@ func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
 		object = nil
 	}
 	pending := c.pendingByNode(ctx)[node]
+	if own, ok := errors.AsType[waitError](notStarted); ok {
+		pending.waiting = append(pending.waiting, own.wait)
+	}
 	s, unanswered := c.summary(ctx, node)
 	rows := rowsFromOutside(s, object, pending)
 	var text strings.Builder
@@ -108,6 +112,9 @@ func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
 	for _, row := range rows {
 		for _, f := range row.Findings.Critical() {
 			out.Printf("%s\n", gateway.Line{Label: f.Label, Text: f.Summary})
+			for _, evidence := range f.Evidence {
+				out.Printf("%s\n", gateway.Line{Text: evidence})
+			}
 		}
 	}
 	if unanswered != nil {

@@ -42,7 +42,7 @@ func PodReport(ctx context.Context, peer api.Peer, stateDir, pod string) (r gate
 	w := &strings.Builder{}
 	answer, err := FetchOrder(ctx, peer, pod)
 	if pod == "" || err == nil {
-		if s, err := Look(ctx, peer); err == nil && (len(s.Short) > 0 || len(answer.Failing) > 0 || pod == "" && len(s.HeldBack()) > 0) {
+		if s, err := Look(ctx, peer); err == nil && needsVerdict(s, answer, pod) {
 			if len(answer.Failing) > 0 {
 				s.FailingPods = answer.Failing
 				s = s.WithFix()
@@ -70,6 +70,13 @@ func PodReport(ctx context.Context, peer api.Peer, stateDir, pod string) (r gate
 	}
 	r.Rest = w.String() + rest.String()
 	return r, err
+}
+
+// needsVerdict reports whether a node has a problem that matters more than the order of evictions.
+func needsVerdict(s view.Status, answer view.Explained, pod string) bool {
+	podsFail := len(answer.Failing) > 0 || len(s.Detect(time.Now()).Critical()) > 0
+	holdsPods := pod == "" && len(s.HeldBack()) > 0
+	return len(s.Short) > 0 || podsFail || holdsPods
 }
 
 // FetchExplained is [FetchOrder] with the pod's evictions. Either is enough for an answer.
