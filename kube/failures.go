@@ -37,7 +37,25 @@ func (p *wirePod) wait() *podstart.Wait {
 	for _, c := range slices.Concat(p.Status.InitContainers, p.Status.Containers) {
 		containers = append(containers, c.status())
 	}
-	return podstart.Of(p.Metadata.Namespace+"/"+p.Metadata.Name, p.Metadata.CreationTimestamp, containers)
+	if len(containers) == 0 && p.Status.Phase != "Pending" { // a manifest has no status
+		return nil
+	}
+	scheduled := p.Metadata.CreationTimestamp
+	for _, c := range p.Status.Conditions {
+		if c.Type == corev1.PodScheduled && c.LastTransitionTime.After(scheduled) {
+			scheduled = c.LastTransitionTime
+		}
+	}
+	wait := podstart.Of(p.Metadata.Namespace+"/"+p.Metadata.Name, scheduled, containers)
+	if wait != nil {
+		wait.LocalVolumes = !slices.ContainsFunc(p.Spec.Volumes, wireVolume.isRemote)
+	}
+	return wait
+}
+
+// isRemote is true for all but the volumes that the kubelet makes by itself.
+func (v wireVolume) isRemote() bool {
+	return v.EmptyDir == nil && v.HostPath == nil && v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil
 }
 
 func (c wireContainerStatus) status() corev1.ContainerStatus {

@@ -126,11 +126,14 @@ type wireVolume struct {
 		Medium    string  `json:"medium"`
 		SizeLimit *amount `json:"sizeLimit"`
 	} `json:"emptyDir"`
-	ConfigMap *struct{}                    `json:"configMap"`
-	GitRepo   *struct{}                    `json:"gitRepo"`
-	HostPath  *corev1.HostPathVolumeSource `json:"hostPath"`
-	Ephemeral *struct{}                    `json:"ephemeral"`
-	Image     *struct {
+	ConfigMap   *struct{}                    `json:"configMap"`
+	Secret      *struct{}                    `json:"secret"`
+	Projected   *struct{}                    `json:"projected"`
+	DownwardAPI *struct{}                    `json:"downwardAPI"`
+	GitRepo     *struct{}                    `json:"gitRepo"`
+	HostPath    *corev1.HostPathVolumeSource `json:"hostPath"`
+	Ephemeral   *struct{}                    `json:"ephemeral"`
+	Image       *struct {
 		Reference string `json:"reference"`
 	} `json:"image"`
 	Claim *struct {

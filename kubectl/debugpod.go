@@ -11,6 +11,7 @@ import (
 	"io"
 	mathrand "math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -305,7 +306,7 @@ func notStarting(pod corev1.Pod, warning string) error {
 		return fmt.Errorf("%w: %s", errNotStarted, pod.Status.Message)
 	case strings.Contains(warning, "no space left on device"):
 		return fmt.Errorf("%w: the node's disk has no space left, not even for root", errNotStarted)
-	case podstart.Wait{Error: warning}.Cause() == podstart.Storage:
+	case slices.Contains([]podstart.Cause{podstart.Storage, podstart.Store}, podstart.Wait{Error: warning}.Cause()):
 		return fmt.Errorf("%w: %s", errNotStarted, warning)
 	case strings.Contains(warning, "hostPath type check failed"):
 		return fmt.Errorf("%w: the node lacks the files of a shell; name cleave's image with --image", errNotStarted)

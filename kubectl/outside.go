@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
@@ -22,7 +22,7 @@ type pendingPods struct {
 	lackingSpace []enospc.Failure
 }
 
-// pendingByNode lists the pending pods of all nodes; none for a user who may not list all pods.
+// pendingByNode lists the pending pods of all nodes, and some whose restart fails; none for a user who may not list all pods.
 func (c *Cluster) pendingByNode(ctx context.Context) map[string]pendingPods {
 	ctx, cancel := context.WithTimeout(ctx, nodeLimit/2)
 	defer cancel()
@@ -31,17 +31,14 @@ func (c *Cluster) pendingByNode(ctx context.Context) map[string]pendingPods {
 	if get(ctx, request, &list) != nil {
 		return nil
 	}
-	warnings := sync.OnceValue(func() map[string]string { return c.startWarnings(ctx) })
+	events := c.startEvents(ctx, len(list.Items) > 0)
+	pods := slices.Concat(list.Items, c.failingAgain(ctx, events, list.Items))
 	nodes := map[string]pendingPods{}
-	for i := range list.Items {
-		pod := &list.Items[i]
+	for i := range pods {
+		pod := &pods[i]
 		node := nodes[pod.Spec.NodeName]
 		node.lackingSpace = append(node.lackingSpace, slices.DeleteFunc(failuresOf(pod), func(f enospc.Failure) bool { return !f.Proven() })...)
-		wait := podstart.Of(pod.Namespace+"/"+pod.Name, pod.CreationTimestamp.Time, slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses))
-		if wait != nil && pod.DeletionTimestamp == nil {
-			if wait.Error == "" && !hasSandbox(pod) {
-				wait.Error = warnings()[string(pod.UID)]
-			}
+		if wait := waitOf(pod, events); wait != nil {
 			node.waiting = append(node.waiting, *wait)
 		}
 		nodes[pod.Spec.NodeName] = node
@@ -49,25 +46,84 @@ func (c *Cluster) pendingByNode(ctx context.Context) map[string]pendingPods {
 	return nodes
 }
 
-func hasSandbox(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
-	})
+// failingAgain gets the pods that are not pending and have just failed to start, as after a reboot: the newest of each node.
+func (c *Cluster) failingAgain(ctx context.Context, events startEvents, pending []corev1.Pod) (pods []corev1.Pod) {
+	const mostAsked = 20
+	for _, e := range events.newestOnNode {
+		of := e.InvolvedObject
+		isListed := slices.ContainsFunc(pending, func(p corev1.Pod) bool { return p.UID == of.UID })
+		if isListed || time.Since(e.LastTimestamp.Time) > podstart.RetryWithin || len(pods) == mostAsked {
+			continue
+		}
+		var pod corev1.Pod
+		err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", of.Namespace, "pods", of.Name), &pod)
+		if err == nil && pod.UID == of.UID && pod.Status.Phase == corev1.PodRunning {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
 }
 
-// startWarnings returns the kubelets' newest warning about each pod, by UID. Only events tell why a pod has no sandbox.
-func (c *Cluster) startWarnings(ctx context.Context) map[string]string {
-	messages, times := map[string]string{}, map[string]time.Time{}
-	warnings := listing{api: coreAPI, resource: "events", fields: "type=Warning,involvedObject.kind=Pod,source=kubelet"}
-	_ = forEach(ctx, c, warnings, func(e *corev1.Event) { //nolint:errcheck // then the pods wait without a known error
-		uid := string(e.InvolvedObject.UID)
+// waitOf returns nil if a pod does not wait.
+func waitOf(pod *corev1.Pod, seen startEvents) *podstart.Wait {
+	scheduled, hasSandbox := pod.CreationTimestamp.Time, false
+	for _, c := range pod.Status.Conditions {
+		if c.Type == corev1.PodScheduled && c.LastTransitionTime.After(scheduled) {
+			scheduled = c.LastTransitionTime.Time
+		}
+		hasSandbox = hasSandbox || c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
+	}
+	wait := podstart.Of(pod.Namespace+"/"+pod.Name, scheduled, slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses))
+	if wait == nil || pod.DeletionTimestamp != nil {
+		return nil
+	}
+	if wait.Error != "" || hasSandbox {
+		return wait
+	}
+	wait.Error = seen.errors[pod.UID]
+	wait.NoSandbox = seen.complete && wait.Error == "" && !seen.pulling[pod.UID]
+	wait.LocalVolumes = !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.EmptyDir == nil && v.HostPath == nil && v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil
+	})
+	return wait
+}
+
+// startEvents are what the kubelets have reported about the starts of pods. Only events tell why a pod has no sandbox.
+type startEvents struct {
+	// errors has the newest one of each pod.
+	errors map[types.UID]string
+	// newestOnNode has the newest failure of a sandbox or container on each node.
+	newestOnNode map[string]corev1.Event
+	// pulling are the pods whose pull has begun. Their condition may say only afterwards that they have a sandbox.
+	pulling map[types.UID]bool
+	// complete says that all events were listed.
+	complete bool
+}
+
+func (c *Cluster) startEvents(ctx context.Context, withPulls bool) startEvents {
+	const ofPods = "involvedObject.kind=Pod,source=kubelet"
+	seen := startEvents{errors: map[types.UID]string{}, newestOnNode: map[string]corev1.Event{}, pulling: map[types.UID]bool{}}
+	times := map[types.UID]time.Time{}
+	warningsErr := forEach(ctx, c, listing{api: coreAPI, resource: "events", fields: "type=Warning," + ofPods}, func(e *corev1.Event) {
+		uid := e.InvolvedObject.UID
 		isFailure := strings.HasPrefix(e.Reason, "Failed") || e.Reason == "NetworkNotReady"
 		if isFailure && !e.LastTimestamp.Time.Before(times[uid]) {
-			messages[uid] = e.Message
+			seen.errors[uid] = e.Message
 			times[uid] = e.LastTimestamp.Time
 		}
+		isOfRuntime := e.Reason == "Failed" || e.Reason == "FailedCreatePodSandBox"
+		if isOfRuntime && e.LastTimestamp.After(seen.newestOnNode[e.Source.Host].LastTimestamp.Time) {
+			seen.newestOnNode[e.Source.Host] = *e
+		}
 	})
-	return messages
+	if !withPulls {
+		return seen
+	}
+	pullsErr := forEach(ctx, c, listing{api: coreAPI, resource: "events", fields: "reason=Pulling," + ofPods}, func(e *corev1.Event) {
+		seen.pulling[e.InvolvedObject.UID] = true
+	})
+	seen.complete = warningsErr == nil && pullsErr == nil
+	return seen
 }
 
 // rowsFromOutside returns the rows of a node that has no cleave to ask. The summary is zero if its kubelet has not answered,
@@ -79,6 +135,7 @@ func rowsFromOutside(s summary, object *corev1.Node, pending pendingPods) []gate
 	if object != nil {
 		diskPressure = underPressure(object)
 		facts.Conditions.NotReady = detect.NotReadyMessage(object)
+		facts.Conditions.StorageBroken = detect.StorageBrokenMessage(object)
 		facts.Health.Node = object.Name
 	}
 	for _, wait := range pending.waiting {

@@ -47,25 +47,42 @@ func (s *Store) checkEmptied(ctx context.Context) doctor.Result {
 	if err != nil {
 		return doctor.Passed("not checked: %v", err)
 	}
-	layers, err := s.usedLayers(ctx, booted)
+	found, err := s.FindTruncated(ctx, booted)
 	if err != nil {
 		return doctor.Passed("not checked: %v", err)
+	}
+	return judgeEmptied(found)
+}
+
+// Truncated are the files of layers that are shorter than in their images.
+type Truncated struct {
+	Files []string
+	// Images are the names of those that have them, sorted.
+	Images []string
+	// Layers is how many were looked at. Unknown of them have empty files, and could not be compared.
+	Layers, Unknown int
+}
+
+// FindTruncated compares the layers below containers with their images, if they were made before a time.
+func (s *Store) FindTruncated(ctx context.Context, before time.Time) (found Truncated, _ error) {
+	layers, err := s.usedLayers(ctx, before)
+	if err != nil {
+		return found, err
 	}
 	compressed, err := s.CompressedLayers(ctx)
 	if err != nil {
-		return doctor.Passed("not checked: %v", err)
+		return found, err
 	}
 	root, err := s.ContentRoot(ctx)
 	if err != nil {
-		return doctor.Passed("not checked: %v", err)
+		return found, err
 	}
 	blobs := compressed.byChainID
 	// The small ones first, to compare as many as possible.
 	slices.SortFunc(layers, func(a, b usedLayer) int {
 		return cmp.Or(cmp.Compare(blobs[a.chainID].sizeBytes, blobs[b.chainID].sizeBytes), cmp.Compare(a.folder, b.folder))
 	})
-	var broken []string
-	images, unknown := map[string]bool{}, 0
+	images := map[string]bool{}
 	for _, l := range layers {
 		empty, err := hasEmptyFile(ctx, l.folder)
 		if err == nil && !empty {
@@ -73,32 +90,33 @@ func (s *Store) checkEmptied(ctx context.Context) doctor.Result {
 		}
 		blob, there := blobs[l.chainID]
 		if err != nil || !there {
-			unknown++
+			found.Unknown++
 			continue
 		}
 		short, err := shorter(ctx, l.folder, filepath.Join(root, "blobs", strings.Replace(blob.digest, ":", "/", 1)))
 		if err != nil {
-			unknown++
+			found.Unknown++
 		}
 		if len(short) > 0 {
-			broken = append(broken, short...)
+			found.Files = append(found.Files, short...)
 			images[l.image] = true
 		}
 	}
-	return judgeEmptied(len(layers), unknown, broken, images)
+	found.Layers = len(layers)
+	found.Images = slices.Sorted(maps.Keys(images))
+	return found, nil
 }
 
-func judgeEmptied(layers, unknown int, broken []string, images map[string]bool) doctor.Result {
+func judgeEmptied(found Truncated) doctor.Result {
 	rest := ""
-	if unknown > 0 {
-		rest = fmt.Sprintf("; %d with empty files could not be compared with their images", unknown)
+	if found.Unknown > 0 {
+		rest = fmt.Sprintf("; %d with empty files could not be compared with their images", found.Unknown)
 	}
-	if len(broken) == 0 {
-		return doctor.Passed("no truncated files; %d layers in use are older than this boot%s", layers, rest)
+	if len(found.Files) == 0 {
+		return doctor.Passed("no truncated files; %d layers in use are older than this boot%s", found.Layers, rest)
 	}
-	names := slices.Sorted(maps.Keys(images))
-	return doctor.Warned(fmt.Sprintf("%d files of image layers are shorter than in their images, as after a power cut, first %s%s", len(broken), broken[0], rest),
-		"remove the containers and then the images that use these layers, and pull them again: "+strings.Join(names, ", "))
+	return doctor.Warned(fmt.Sprintf("%d files of image layers are shorter than in their images, as after a power cut, first %s%s", len(found.Files), found.Files[0], rest),
+		"remove the containers and then the images that use these layers, and pull them again: "+strings.Join(found.Images, ", "))
 }
 
 // usedLayers lists the layers below containers that were made before a time. Only for

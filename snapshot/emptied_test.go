@@ -122,11 +122,7 @@ func TestJudgeEmptied(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			images := map[string]bool{}
-			if len(tc.broken) > 0 {
-				images["b:1"], images["a:1"] = true, true
-			}
-			r := judgeEmptied(5, tc.unknown, tc.broken, images)
+			r := judgeEmptied(Truncated{Files: tc.broken, Images: []string{"a:1", "b:1"}, Layers: 5, Unknown: tc.unknown})
 			if r.Level != tc.level {
 				t.Errorf("got %+v", r)
 			}

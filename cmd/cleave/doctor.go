@@ -5,7 +5,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/internal/checks"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
@@ -25,7 +24,11 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 	s.chart = askingChartPod
 	output := outputFlag(cmd)
 	cmd.PreRunE = output.check
-	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		cfg, err := s.loadToLook(cmd)
+		if err != nil {
+			return err
+		}
 		results, err := checks.Examine(cmd.Context(), cfg, s.fixedRuntime())
 		if err != nil {
 			return err
@@ -40,6 +43,6 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 			err = errors.New("doctor: at least one check failed")
 		}
 		return err
-	})
+	}
 	return cmd
 }

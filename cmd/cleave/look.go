@@ -122,7 +122,7 @@ func lookCommand(cmd *cobra.Command, fetch lookFunc, flags ...string) (*looker, 
 	l, output := lookFlags(cmd, flags...), outputFlag(cmd)
 	cmd.PreRunE = output.check
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		cfg, err := l.load()
+		cfg, err := l.loadToLook(cmd)
 		if err != nil {
 			return err
 		}

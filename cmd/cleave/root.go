@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
@@ -159,6 +160,19 @@ func (s *settings) load() (config.Config, error) {
 	if err := cfg.Validate(); err != nil {
 		return config.Config{}, fmt.Errorf("configuration with flags applied: %w", err)
 	}
+	return cfg, nil
+}
+
+// loadToLook is load for a command that changes nothing. If the file's disk has failed, it goes on with the defaults: that is
+// when people ask.
+func (s *settings) loadToLook(cmd *cobra.Command) (config.Config, error) {
+	cfg, err := s.load()
+	if !fsstats.Failed(err) {
+		return cfg, err
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "! %v; cleave goes on with its defaults\n", err)
+	cfg = config.Default()
+	s.override(&cfg)
 	return cfg, nil
 }
 

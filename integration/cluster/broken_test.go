@@ -295,6 +295,9 @@ func (n *brokenNode) follow(commands []string, r *wayResult) {
 		r.remedy = remedyFails
 		if needsReset.MatchString(command) {
 			n.t.Logf("FIX, as a reset: %s", command)
+			if before, found := strings.CutSuffix(command, " && systemctl reboot"); found {
+				n.sh(before + " && sync")
+			}
 			n.reset()
 			return
 		}

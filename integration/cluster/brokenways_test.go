@@ -83,8 +83,9 @@ func mountWays() []way {
 	onOwnDisk := inTurn(unmountSpare(containerdDir), onNode("systemctl stop containerd; rm -r "+containerdDir+"/*; mount "+containerdDir+"; systemctl start containerd"))
 	loseDisk := onNode(stopNode + "umount --lazy " + containerdDir + startNode)
 	return []way{{
+		// An unmounted disk proves no fault, and without containerd the node is NotReady anyway.
 		name: "not-mounted", disks: diskAt(spareDir, ext4Disk()), prepare: inTurn(onOwnDisk, onNode(needsDisk)), breaks: loseDisk,
-		cause: both(notMountedCause, containerdDir), condition: corev1.ConditionTrue, undo: onNode("mount " + containerdDir + startNode),
+		cause: both(notMountedCause, containerdDir), condition: corev1.ConditionFalse, undo: onNode("mount " + containerdDir + startNode),
 	}, {
 		// containerd starts anew on the root disk.
 		name: "not-mounted-unnoticed", disks: diskAt(spareDir, ext4Disk()), prepare: onOwnDisk, breaks: loseDisk,
@@ -141,7 +142,7 @@ func containerdWays() []way {
 		undo: onNode("systemctl kill --kill-whom=main --signal=CONT containerd"),
 	}, {
 		name: "snapshotter-missing", breaks: configureContainerd(useSnapshotter),
-		cause: both("snapshotter", "stargz"), condition: corev1.ConditionFalse, undo: useOverlayfs,
+		cause: both("snapshotter", "stargz"), condition: corev1.ConditionFalse, undo: useOverlayfs, needsOwner: true,
 	}, {
 		name: "snapshotter-dead", breaks: configureContainerd(useSnapshotter + deadProxy),
 		cause: both("snapshotter", "stargz"), condition: corev1.ConditionFalse, undo: useOverlayfs,

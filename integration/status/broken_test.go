@@ -2,11 +2,13 @@ package status
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"syscall"
 	"testing"
 
 	"github.com/cleave-cri/cleave/config"
@@ -135,7 +137,7 @@ func TestFrozen(t *testing.T) {
 		started <- err
 	}()
 	b.sh(fmt.Sprintf("timeout 60 sh -c 'until grep -qsE \"percpu_rwsem|sb_start_write\" /proc/%d/task/*/wchan; do sleep 0.1; done'", b.Runtime.PID()))
-	verdict := b.begins(`STOP   no pod can start: containerd waits for a frozen filesystem: ` + regexp.QuoteMeta(b.disk.Path()))
+	verdict := b.begins(`STOP   no pod can start: containerd waits for a frozen filesystem: /dev/loop\d+ on ` + regexp.QuoteMeta(b.disk.Path()))
 	b.isBroken("frozen", false)
 	b.mends(verdict, "fsfreeze --unfreeze "+regexp.QuoteMeta(b.disk.Path()))
 	testnode.Must(t, <-started)
@@ -146,7 +148,7 @@ func TestDamagedDatabase(t *testing.T) {
 	t.Parallel()
 	b := startBreakable(t, disk.Spec{})
 	testnode.Must(t, b.Runtime.Stop(t.Context()))
-	b.begins(`STOP   no pod can start: containerd is not running`)
+	b.begins(`STOP   no pod can start: the container runtime is not running`)
 	b.isBroken("not running", false)
 	b.sh("db=$root/io.containerd.metadata.v1.bolt/meta.db; yes other | head -c $(($(stat -c %s $db) - 8192)) | dd of=$db bs=4096 seek=2 conv=notrunc")
 	verdict := b.begins(`STOP   no pod can start: containerd's database \S+/meta.db is damaged`)
@@ -160,4 +162,18 @@ func TestMountedOverARunningContainerd(t *testing.T) {
 	b.sh("mount -t tmpfs -o size=256M other $root")
 	t.Cleanup(func() { b.sh("umount $root || true") })
 	b.mends(b.begins(`STOP   no pod can start: a disk was mounted over containerd's files`), "umount")
+}
+
+// A server that never answers is mounted on the directory of logs.
+func TestHangingLogs(t *testing.T) {
+	t.Parallel()
+	need.FUSE(t)
+	b := startBreakable(t, disk.Spec{})
+	logs := b.Cleave.Config().Filesystems.Logs
+	server, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	testnode.Must(t, err)
+	testnode.Must(t, syscall.Mount("remote", logs, "fuse.remote", 0, fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other", server.Fd())))
+	t.Cleanup(func() { testnode.Must(t, errors.Join(server.Close(), syscall.Unmount(logs, syscall.MNT_DETACH))) })
+	b.begins(`STUCK  pods can't start or write: remote on \S+ does not answer`)
+	b.isBroken("does not answer", false)
 }

@@ -55,7 +55,7 @@ func checkOf(kind finding.Kind) string {
 	switch kind {
 	case detect.InstallStopped:
 		return twoDisksCheck
-	case detect.RuntimeDown:
+	case detect.RuntimeDown, detect.DatabaseLocked:
 		return runtimeCheck
 	case detect.KernelLimit:
 		return limitsCheck
@@ -63,7 +63,8 @@ func checkOf(kind finding.Kind) string {
 		return "held pod"
 	case detect.Undone:
 		return "install"
-	case detect.SnapshotterDown, detect.KubeletDown, detect.SandboxImage, detect.LostContainers, detect.NotReady, detect.PodsFail, detect.PodsWait, detect.DiskPressure:
+	case detect.SnapshotterDown, detect.KubeletDown, detect.SandboxImage, detect.LayersTruncated, detect.LostContainers,
+		detect.NotReady, detect.PodsFail, detect.PodsStall, detect.PodsWait, detect.DiskPressure:
 		return startCheck
 	}
 	return disksCheck

@@ -35,6 +35,7 @@ func (s Status) Detect(now time.Time) finding.Findings {
 	if call := s.Proxy.NoSpace; call != nil {
 		text := fmt.Sprintf("%s: %s (%s since cleave started)", call.Method, termtext.Name(call.Message), termtext.Count(int(call.Count), "such call"))
 		facts.FailedCall = &detect.Event{At: call.At, Text: text}
+		facts.FailedCallIsPull = call.Method == "PullImage"
 	}
 	if s.Reclaim != nil {
 		for _, pull := range s.Reclaim.RefusedPulls {

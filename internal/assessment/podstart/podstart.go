@@ -11,6 +11,9 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 )
 
+// RetryWithin is the longest pause after which the kubelet tries again to start a pod. An older error is over.
+const RetryWithin = 6 * time.Minute
+
 // Wait is a pod with a container that has not started.
 type Wait struct {
 	// Pod is namespace/name.
@@ -21,19 +24,27 @@ type Wait struct {
 	Since time.Time `json:"since"`
 	// Error is the newest error of the runtime or the kubelet about it; empty if none is known.
 	Error string `json:"error,omitempty"`
+	// LocalVolumes says that none of its volumes has to be attached, pulled or mounted from a server.
+	LocalVolumes bool `json:"localVolumes,omitempty"`
+	// NoSandbox says that it is known to have neither a sandbox nor an error.
+	NoSandbox bool `json:"noSandbox,omitempty"`
 }
 
 // Of returns the wait of a pod with these containers, init containers first; nil if none of them waits to be started.
-func Of(pod string, created time.Time, containers []corev1.ContainerStatus) *Wait {
+// A pod that the kubelet has not reported on has no containers.
+func Of(pod string, scheduled time.Time, containers []corev1.ContainerStatus) *Wait {
+	if len(containers) == 0 {
+		return &Wait{Pod: pod, Since: scheduled}
+	}
 	var silent *Wait
 	busy := false
 	for _, c := range containers {
-		wait := &Wait{Pod: pod, Image: c.Image, Since: created}
+		wait := &Wait{Pod: pod, Image: c.Image, Since: scheduled}
 		last := c.State.Terminated
 		if last == nil {
 			last = c.LastTerminationState.Terminated
 		}
-		if last != nil && last.FinishedAt.After(created) && !failedToStart(last) {
+		if last != nil && last.FinishedAt.After(scheduled) && !failedToStart(last) {
 			wait.Since = last.FinishedAt.Time
 		}
 		waiting := c.State.Waiting
@@ -78,7 +89,9 @@ const (
 	SandboxImage
 	// Image means that the node's copy of an image is damaged.
 	Image
-	// Storage means that a filesystem or containerd's store has failed.
+	// Store means that containerd's database lists a snapshot or blob that is gone, or lacks one that is there.
+	Store
+	// Storage means that a filesystem or containerd's store has failed in another way.
 	Storage
 	// Network means that the pod network or a registry has failed.
 	Network
@@ -92,9 +105,11 @@ var causes = [...]struct {
 	words *regexp.Regexp
 }{
 	{Storage, regexp.MustCompile(`(?i)input/output error|structure needs cleaning|stale (nfs )?file handle|bad message$`)},
-	{Image, regexp.MustCompile(`(?i)exec format error|content digest \S+ not found|blob \S+ expected at|parent snapshot \S+ does not exist|failed to extract layer|wrong diff id`)},
-	{SandboxImage, regexp.MustCompile(`(?i)failed to get sandbox image|failed to pull sandbox image`)},
-	{Network, regexp.MustCompile(`(?i)network is not ready|setup network for sandbox|\bcni\b|dial (tcp|udp)|\btls\b|x509|too many requests|status.*: 5\d\d`)},
+	{Store, regexp.MustCompile(`(?i)content digest \S+ not found|blob \S+ expected at|blob not found|snapshot \S+ (does not exist|already exists)|missing parent|` +
+		`/snapshots/\d+\S*: no such file`)},
+	{Image, regexp.MustCompile(`(?i)exec format error|failed to extract layer|wrong diff id`)},
+	{SandboxImage, regexp.MustCompile(`(?i)failed to (get|pull) sandbox image|failed to create (pod )?sandbox.*failed to pull`)},
+	{Network, regexp.MustCompile(`(?i)network is not ready|setup network for sandbox|\bcni\b|resolv\.conf|dial (tcp|udp)|\btls\b|x509|too many requests|status.*: 5\d\d`)},
 	{Specification, regexp.MustCompile(`(?i)failed to resolve (reference|image)|pull access denied|unauthorized|no match for platform|invalid reference format|` +
 		`pull policy of never|^back-off pulling image "[^"]*"$|(secret|configmap)s? "[^"]*" not (found|registered)|couldn't find key|runAsNonRoot|` +
 		`executable file not found|exec: "[^"]*": (stat|permission denied)|error mounting|hostPath type check|no runtime for|PostStartHook`)},

@@ -13,11 +13,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/kube"
 )
 
 // Type is the condition's.
-const Type corev1.NodeConditionType = "CleaveStorageBroken"
+const Type = detect.BrokenCondition
 
 const (
 	// settle is for how long the findings have to agree before the condition changes.

@@ -28,6 +28,8 @@ type directory struct {
 	essential bool
 	// required says that its writer does not make it again.
 	required bool
+	// forOverlays says that overlayfs keeps writable layers in it.
+	forOverlays bool
 }
 
 // directories lists them, a parent before its children.
@@ -63,7 +65,7 @@ func (k *check) directories() (all []directory) {
 		}
 	}
 	if overlay := k.state.NamedImages; filepath.Base(overlay) == filepath.Base(ondisk.SnapshotterRoot("", ondisk.Overlay)) {
-		all = append(all, directory{path: filepath.Join(overlay, "snapshots"), writer: runtime.pid, essential: true, required: runtime.pid != 0})
+		all = append(all, directory{path: filepath.Join(overlay, "snapshots"), writer: runtime.pid, essential: true, required: runtime.pid != 0, forOverlays: true})
 	}
 
 	all = append(all, directory{path: "/"})
@@ -129,6 +131,8 @@ func (e examined) obstacle() detect.Obstacle {
 		return detect.Immutable
 	case e.access.ReadOnly && e.writer != 0:
 		return detect.ReadOnlyMount
+	case e.forOverlays && slices.Contains([]string{"overlay", "nfs", "nfs4"}, e.mount.Type): // Documentation/filesystems/overlayfs.rst
+		return detect.NoLayers
 	}
 	return ""
 }
@@ -147,7 +151,7 @@ func (e examined) parentExists() bool {
 // directoryFaults returns one fault for each directory with an obstacle, but one for all on a read-only mount.
 func directoryFaults(all []examined) (faults []detect.DirectoryFault) {
 	for _, e := range all {
-		fault := detect.DirectoryFault{Path: e.resolved, Device: e.mount.Device.String(), Mountpoint: e.mount.Mountpoint, Obstacle: e.obstacle()}
+		fault := detect.DirectoryFault{Path: e.resolved, Device: e.mount.Device.String(), Type: e.mount.Type, Mountpoint: e.mount.Mountpoint, Obstacle: e.obstacle()}
 		if fault.Obstacle == detect.BrokenLink {
 			fault.Path = e.path
 		}

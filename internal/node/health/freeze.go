@@ -47,10 +47,7 @@ func freezeOf(process string, mounts []fsstats.Mount) *detect.Freeze {
 	}
 	freeze := &detect.Freeze{Process: process}
 	for _, m := range mounts {
-		freeze.Mountpoints = append(freeze.Mountpoints, m.Mountpoint)
-	}
-	if len(mounts) == 1 {
-		freeze.Device = mounts[0].Device.String()
+		freeze.Suspects = append(freeze.Suspects, detect.Mount{Device: m.Device.String(), Source: m.Source, Mountpoint: m.Mountpoint})
 	}
 	return freeze
 }

@@ -71,10 +71,7 @@ func (c *Checker) Check(ctx context.Context, depth Depth) detect.Health {
 	case <-ctx.Done():
 		return detect.Health{}
 	}
-	k := &check{Checker: c, depth: depth, state: c.node.State()}
-	if settings := c.node.Settings(); settings != nil && kubeletapi.Runs(settings) {
-		k.kubelet = settings
-	}
+	k := &check{Checker: c, depth: depth, kubelet: c.node.RunningKubelet(), state: c.node.State()}
 	k.found.Node = k.nodeName()
 	k.askRuntime(ctx)
 	k.readMounts()

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -15,7 +16,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 )
 
 const (
@@ -41,11 +45,12 @@ func (k *check) searchLog(name string, search func() string) string {
 }
 
 // journal returns the end of systemd's journal for this boot, the newest line first. Each line begins with its time in seconds.
+// It does not use --boot: where the node is a container, a unit with a /proc of its own sees the ID of the machine's boot.
 func (k *check) journal(ctx context.Context, match string) string {
 	text, _ := probe(ctx, &k.probes, "journal "+match, func() (string, error) { //nolint:errcheck // then it says nothing
 		ctx, cancel := context.WithTimeout(ctx, logLimit)
 		defer cancel()
-		cmd := exec.CommandContext(ctx, "journalctl", "--quiet", "--all", "--reverse", "--boot", "--no-hostname", "--output=short-unix", "--lines=3000", match)
+		cmd := exec.CommandContext(ctx, "journalctl", "--quiet", "--all", "--reverse", "--no-hostname", "--output=short-unix", "--lines=3000", match)
 		cmd.Env = []string{"SYSTEMD_COLORS=0"}
 		out, err := cmd.StdoutPipe()
 		if err == nil {
@@ -54,12 +59,39 @@ func (k *check) journal(ctx context.Context, match string) string {
 		if err != nil {
 			return "", err
 		}
-		text, err := io.ReadAll(io.LimitReader(out, logBytes))
+		text := linesSince(io.LimitReader(out, logBytes), bootTime())
 		cancel()
 		_ = cmd.Wait() //nolint:errcheck // what it has printed counts
-		return string(text), err
+		return text, nil
 	})
 	return text
+}
+
+// linesSince reads a journal up to its first line from before a time.
+func linesSince(journal io.Reader, since time.Time) string {
+	var text strings.Builder
+	for lines := bufio.NewReader(journal); ; {
+		line, err := lines.ReadString('\n')
+		for at := range messages(line) {
+			if at.Before(since) {
+				return text.String()
+			}
+		}
+		text.WriteString(line)
+		if err != nil {
+			return text.String()
+		}
+	}
+}
+
+// bootTime is when the first process has started; zero if that is not known.
+func bootTime() time.Time {
+	stat, err := process.Read(1, procfs.Proc.Stat)
+	if err != nil {
+		return time.Time{}
+	}
+	seconds, _ := stat.StartTime() //nolint:errcheck // then it is long ago
+	return time.Unix(int64(seconds), 0)
 }
 
 // journalLine matches the time and the message of a line.

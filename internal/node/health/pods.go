@@ -17,9 +17,6 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 )
 
-// retryWithin is the longest pause after which the kubelet tries again to start a pod. An older error is over.
-const retryWithin = 6 * time.Minute
-
 // suspects are the pods that have a directory and no running container, as routine checks remember them.
 type suspects struct {
 	// since has the time at which each was first seen so, by UID.
@@ -27,6 +24,8 @@ type suspects struct {
 	// errors are those of the last reading of the kubelet's log, by UID.
 	errors map[string]startError
 	readAt time.Time
+	// hasLog says that this reading has found lines of the kubelet.
+	hasLog bool
 }
 
 // startError is the newest error of the kubelet about a pod.
@@ -49,7 +48,9 @@ func (k *check) findWaitingPods(ctx context.Context) {
 	}
 	known := k.node.Pods().All()
 	if k.needsLog(known) {
-		k.suspects.errors = startErrors(k.journal(ctx, fmt.Sprint("_PID=", k.kubelet.PID)), time.Now())
+		log := k.journal(ctx, fmt.Sprint("_PID=", k.kubelet.PID))
+		k.suspects.errors = startErrors(log, time.Now())
+		k.suspects.hasLog = log != ""
 		k.suspects.readAt = time.Now()
 	}
 	if len(known) == 0 {
@@ -88,7 +89,7 @@ func (k *check) updateSuspects() (found bool) {
 			since = time.Now()
 		}
 		k.suspects.since[pod.UID] = since
-		isNew := wasSuspect && time.Since(since) < retryWithin // most pods have started by the second check
+		isNew := wasSuspect && time.Since(since) < podstart.RetryWithin // most pods have started by the second check
 		found = found || isNew || k.suspects.errors[pod.UID].text != ""
 	}
 	return found
@@ -107,6 +108,11 @@ func (k *check) waitOf(ctx context.Context, pod *kube.Pod) *podstart.Wait {
 	if logged, ok := k.currentError(pod.UID); ok && wait.Error == "" {
 		wait.Error = logged.text
 	}
+	hasSandbox := slices.ContainsFunc(k.state.Workloads.Of(pod.UID).Sandboxes, func(s node.Sandbox) bool { return s.Ready })
+	wait.NoSandbox = k.suspects.hasLog && wait.Error == "" && !hasSandbox
+	if wait.NoSandbox && wait.Since.Before(k.kubelet.Started) {
+		wait.Since = k.kubelet.Started
+	}
 	return &wait
 }
 
@@ -117,7 +123,7 @@ var execError = regexp.MustCompile(`^\S+ stderr F (exec \S+: (?:exec format erro
 func (k *check) failedExec(ctx context.Context, pod *kube.Pod) *podstart.Wait {
 	logs := cmp.Or(k.state.Folders.LogRoot, k.cfg.Filesystems.Logs)
 	for _, f := range pod.Failures {
-		if k.depth == Routine || f.Stage != enospc.Run || f.Restarted || time.Since(f.EndedAt) > retryWithin {
+		if k.depth == Routine || f.Stage != enospc.Run || f.Restarted || time.Since(f.EndedAt) > podstart.RetryWithin {
 			continue
 		}
 		output, _ := probe(ctx, &k.probes, "pod's log", func() (string, error) { return logged.Output(logs, pod, f), nil }) //nolint:errcheck // then it says nothing
@@ -148,7 +154,7 @@ func (k *check) currentError(uid string) (_ startError, ok bool) {
 	own := k.state.Workloads.Of(uid)
 	hasNewSandbox := slices.ContainsFunc(own.Sandboxes, func(s node.Sandbox) bool { return s.Ready && s.CreatedAt.After(logged.last) })
 	hasNewContainer := slices.ContainsFunc(own.Containers, func(c node.Container) bool { return c.CreatedAt.After(logged.last) })
-	return logged, ok && time.Since(logged.last) < retryWithin && !hasNewSandbox && !hasNewContainer
+	return logged, ok && time.Since(logged.last) < podstart.RetryWithin && !hasNewSandbox && !hasNewContainer
 }
 
 var (
@@ -162,7 +168,7 @@ var (
 func startErrors(journal string, now time.Time) map[string]startError {
 	all := map[string]startError{}
 	for at, message := range messages(journal) {
-		if now.Sub(at) > retryWithin {
+		if now.Sub(at) > podstart.RetryWithin {
 			break
 		}
 		line, ok := logged.ParseSyncError(message)

@@ -72,6 +72,9 @@ func (k *check) askRuntime(ctx context.Context) {
 	if kind == runtimes.Containerd() {
 		k.describeContainerd(ctx, socket)
 	}
+	if files := k.state.Folders.Runtime.Files; k.runtime.root == "" && files != "" { // as the measurement has found it
+		k.runtime.root = filepath.Dir(files)
+	}
 	found.Root = k.runtime.root
 
 	switch {

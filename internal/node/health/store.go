@@ -3,17 +3,23 @@ package health
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/blocks"
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
 )
@@ -25,8 +31,14 @@ func (k *check) checkStore(ctx context.Context) {
 	}
 	found := &k.found.Runtime
 	found.Replaced = k.replacedDatabase(ctx)
-	if found.Down != "" || k.anyPodFails(podstart.Storage, podstart.Image, podstart.Unknown) {
+	if found.Down != "" || k.anyPodFails(podstart.Storage, podstart.Store, podstart.Image, podstart.Unknown) {
 		found.Damage = k.damagedDatabase(ctx)
+	}
+	if found.Down != "" && found.Unit != "" {
+		found.LockedBy = k.strangerWithLock(ctx, found.Unit)
+	}
+	if k.depth == Thorough && k.runtime.answers && k.anyPodFails(podstart.Image, podstart.Unknown) {
+		found.Truncated = k.truncatedLayers(ctx)
 	}
 	root := k.runtime.root
 	if k.anyPodFails(podstart.SandboxImage) {
@@ -51,6 +63,48 @@ func (k *check) damagedDatabase(ctx context.Context) *detect.Damage {
 		}
 	}
 	return nil
+}
+
+// strangerWithLock returns the process that has locked containerd's database, unless that is the runtime itself; 0 otherwise.
+func (k *check) strangerWithLock(ctx context.Context, unit string) int {
+	path := filepath.Join(k.runtime.root, ondisk.Database)
+	pid, _ := probe(ctx, &k.probes, "lock", func() (int, error) { return lockHolder(path), nil }) //nolint:errcheck // then none is known
+	isRuntime := pid == k.runtime.pid || strings.Contains(readText(procFile(pid, "cgroup")), "/"+unit+".service")
+	if isRuntime {
+		return 0
+	}
+	return pid
+}
+
+// lockHolder returns the process that has an exclusive flock(2) on a file; 0 if there is none (proc_locks(5)).
+func lockHolder(path string) int {
+	var file syscall.Stat_t
+	if syscall.Stat(path, &file) != nil {
+		return 0
+	}
+	id := fmt.Sprintf("%02x:%02x:%d", unix.Major(file.Dev), unix.Minor(file.Dev), file.Ino)
+	for line := range strings.Lines(readText("/proc/locks")) {
+		var number, lockedID string
+		var pid int
+		if _, err := fmt.Sscanf(line, "%s FLOCK ADVISORY WRITE %d %s", &number, &pid, &lockedID); err == nil && lockedID == id {
+			return pid
+		}
+	}
+	return 0
+}
+
+// truncatedLayers compares as many layers with their images as it can in the time of a probe.
+func (k *check) truncatedLayers(ctx context.Context) *detect.Truncated {
+	store := snapshot.NewStore(k.conn, k.cfg.Runtime.Namespace)
+	found, err := probe(ctx, &k.probes, "layers", func() (snapshot.Truncated, error) {
+		ctx, cancel := context.WithTimeout(ctx, probeLimit*3/4)
+		defer cancel()
+		return store.FindTruncated(ctx, time.Now())
+	})
+	if err != nil || len(found.Files) == 0 {
+		return nil
+	}
+	return &detect.Truncated{Files: len(found.Files), First: found.Files[0], Images: found.Images}
 }
 
 // replacedDatabase compares the file that containerd has open with the one at its path.

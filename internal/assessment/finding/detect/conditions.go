@@ -16,6 +16,20 @@ const NotReady finding.Kind = "not-ready"
 // DiskPressure is the node's condition of that name, when no shortage explains it or when it is unknown.
 const DiskPressure finding.Kind = "disk-pressure"
 
+// StorageBroken is a node whose cleave has set [BrokenCondition].
+const StorageBroken finding.Kind = "storage-broken"
+
+// BrokenCondition is the node's condition for findings that prove broken storage.
+const BrokenCondition corev1.NodeConditionType = "CleaveStorageBroken"
+
+func storageBroken(facts Facts) []finding.Finding {
+	message := facts.Conditions.StorageBroken
+	if message == "" {
+		return nil
+	}
+	return []finding.Finding{stop("BROKEN", quote(strings.TrimPrefix(message, noPodStarts)))}
+}
+
 func notReady(facts Facts) []finding.Finding {
 	message := facts.Conditions.NotReady
 	if message == "" {
@@ -52,6 +66,16 @@ func NotReadyMessage(node *corev1.Node) string {
 	for _, c := range node.Status.Conditions {
 		if c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue {
 			return cmp.Or(c.Message, c.Reason, string(c.Status))
+		}
+	}
+	return ""
+}
+
+// StorageBrokenMessage is [Conditions.StorageBroken] of a node.
+func StorageBrokenMessage(node *corev1.Node) string {
+	for _, c := range node.Status.Conditions {
+		if c.Type == BrokenCondition && c.Status == corev1.ConditionTrue {
+			return c.Message
 		}
 	}
 	return ""

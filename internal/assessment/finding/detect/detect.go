@@ -20,7 +20,7 @@ type detector struct {
 
 // detectors returns all of them. Among findings of one severity this is the order, so a cause comes before its symptoms.
 func detectors() []detector {
-	podSymptoms := []finding.Kind{PodsFail, PodsWait, NotReady}
+	podSymptoms := []finding.Kind{PodsFail, PodsStall, PodsWait, NotReady}
 	nodeSymptoms := append([]finding.Kind{RuntimeDown, KubeletDown, SnapshotterDown, SandboxImage}, podSymptoms...)
 	diskSymptoms := append([]finding.Kind{DatabaseDamaged, RootReplaced, Directory, FilesystemErrors, Stuck, InstallStopped, Soon, Tight}, nodeSymptoms...)
 	return []detector{
@@ -32,6 +32,7 @@ func detectors() []detector {
 		{InstallStopped, installStopped, append([]finding.Kind{NotMounted, Directory}, nodeSymptoms...)},
 		{NotMounted, notMounted, append([]finding.Kind{Directory}, nodeSymptoms...)},
 		{DatabaseDamaged, databaseDamaged, nodeSymptoms},
+		{DatabaseLocked, databaseLocked, nodeSymptoms},
 		{RootReplaced, rootReplaced, append([]finding.Kind{Directory}, nodeSymptoms...)},
 		{MountedOver, mountedOver, nodeSymptoms},
 		{Directory, directory, nodeSymptoms},
@@ -39,10 +40,13 @@ func detectors() []detector {
 		{SnapshotterDown, snapshotterDown, podSymptoms},
 		{KubeletDown, kubeletDown, podSymptoms},
 		{SandboxImage, sandboxImage, podSymptoms},
+		{LayersTruncated, layersTruncated, podSymptoms},
 		{LostContainers, lostContainers, nil},
 		{Short, short, nil},
-		{NotReady, notReady, []finding.Kind{PodsFail, PodsWait}},
+		{StorageBroken, storageBroken, podSymptoms},
+		{NotReady, notReady, []finding.Kind{PodsFail, PodsStall, PodsWait}},
 		{PodsFail, podsFail, nil},
+		{PodsStall, podsStall, []finding.Kind{PodsWait}},
 		{CallFails, callFails, nil},
 		{PullFails, pullFails, nil},
 		{KernelLimit, kernelLimit, nil},

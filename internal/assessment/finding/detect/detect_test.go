@@ -92,7 +92,7 @@ func TestAll(t *testing.T) {
 		{"a disk that stays silent", []change{disk(func(d *detect.DiskFault) { d.SilentSince = now.Add(-2 * time.Minute) })}, []string{"stuck critical broken"}, ""},
 		{"a disk that is slow to give its figures", []change{func(f *detect.Facts) { f.Filesystems[0].Stuck = true }}, []string{"stuck error"}, ""},
 		{"a frozen disk", []change{func(f *detect.Facts) {
-			f.Health.Freeze = &detect.Freeze{Process: "containerd", Mountpoints: []string{"/"}}
+			f.Health.Freeze = &detect.Freeze{Process: "containerd", Suspects: []detect.Mount{{Source: "/dev/sda1", Mountpoint: "/"}}}
 		}},
 			[]string{"frozen critical"}, "fsfreeze --unfreeze /"},
 		{"a full disk is not broken", []change{available(0)}, []string{"short error"}, ""},

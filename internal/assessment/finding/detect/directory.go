@@ -13,6 +13,9 @@ func directory(facts Facts) (found []finding.Finding) {
 	health := facts.Health
 	for _, d := range health.Directories {
 		f := stop("NOT WRITABLE", termtext.Name(d.Path)+" "+string(d.Obstacle))
+		if d.Obstacle == NoLayers {
+			f.Summary += ": it is on " + termtext.Name(d.Type)
+		}
 		f.Device = d.Device
 		f.Evidence = health.symptoms()
 		f.Steps = []finding.Step{d.step()}
@@ -37,6 +40,9 @@ func (d DirectoryFault) step() finding.Step {
 		step.Text = "makes it again. If it was moved, move it back instead: the layers that were in it are missing"
 	case BrokenLink:
 		step.Text = "shows where it leads: mount the disk that has that directory, or make the directory"
+	case NoLayers:
+		step.Command = ""
+		step.Text = "put containerd's root on ext4 or xfs, or configure the snapshotter native, which copies each image"
 	case NotDirectory:
 		step.Text = "shows what is in its place: move that away"
 	}

@@ -29,6 +29,8 @@ type Facts struct {
 	KernelLimits []enospc.Limit
 	// FailedCall is the last call to the runtime that has failed for lack of space.
 	FailedCall *Event
+	// FailedCallIsPull says that this call was the pull of an image.
+	FailedCallIsPull bool
 	// RefusedPulls are the pulls of the last minutes that did not fit, the newest last.
 	RefusedPulls []Event
 
@@ -60,6 +62,8 @@ type Conditions struct {
 	DiskPressureSince *time.Time
 	// NotReady is the message of the condition Ready, if that is not true.
 	NotReady string
+	// StorageBroken is the message of [BrokenCondition], if that is true. It is only for those who can't check the node.
+	StorageBroken string
 }
 
 // Event is something that has happened, in words that are safe to print.

@@ -16,13 +16,19 @@ func frozen(facts Facts) []finding.Finding {
 	if freeze == nil {
 		return nil
 	}
-	f := stop("FROZEN", freeze.Process+" waits for a frozen filesystem: "+termtext.Name(strings.Join(freeze.Mountpoints, " or ")))
-	f.Device = freeze.Device
-	for _, mountpoint := range freeze.Mountpoints {
-		f.Steps = append(f.Steps, finding.Step{
-			Device: freeze.Device, Command: "fsfreeze --unfreeze " + shell.Quote(mountpoint), Risk: finding.Ask,
+	var names []string
+	var steps []finding.Step
+	for _, m := range freeze.Suspects {
+		names = append(names, termtext.Name(m.Source+" on "+m.Mountpoint))
+		steps = append(steps, finding.Step{
+			Device: m.Device, Command: "fsfreeze --unfreeze " + shell.Quote(m.Mountpoint), Risk: finding.Ask,
 			Text: "thaws it, if it is frozen. If a backup is taking its snapshot just now, wait for that instead",
 		})
+	}
+	f := stop("FROZEN", freeze.Process+" waits for a frozen filesystem: "+strings.Join(names, " or "))
+	f.Steps = steps
+	if len(freeze.Suspects) == 1 {
+		f.Device = freeze.Suspects[0].Device
 	}
 	return []finding.Finding{f}
 }

@@ -54,8 +54,9 @@ type DiskFault struct {
 // DirectoryFault is a directory in which the kubelet or the runtime can't create files.
 type DirectoryFault struct {
 	Path string `json:"path"`
-	// Device and Mountpoint say where it is.
+	// Device, Type and Mountpoint are its filesystem's.
 	Device     string   `json:"device,omitempty"`
+	Type       string   `json:"type,omitempty"`
 	Mountpoint string   `json:"mountpoint,omitempty"`
 	Obstacle   Obstacle `json:"obstacle"`
 }
@@ -70,14 +71,21 @@ const (
 	NotDirectory  Obstacle = "is not a directory"
 	Immutable     Obstacle = "is immutable"
 	ReadOnlyMount Obstacle = "is mounted read-only"
+	NoLayers      Obstacle = "can't hold writable layers"
 )
 
 // Freeze is a process that waits for a frozen filesystem.
 type Freeze struct {
 	Process string `json:"process"`
-	// Mountpoints are the filesystems that it may be. Device is set if there is only one.
-	Mountpoints []string `json:"mountpoints"`
-	Device      string   `json:"device,omitempty"`
+	// Suspects are the filesystems that it may be.
+	Suspects []Mount `json:"suspects"`
+}
+
+// Mount is a mounted filesystem.
+type Mount struct {
+	Device     string `json:"device"`
+	Source     string `json:"source"`
+	Mountpoint string `json:"mountpoint"`
 }
 
 // Service is the runtime or the kubelet.
@@ -102,6 +110,10 @@ type Runtime struct {
 	SilentSnapshotter string `json:"silentSnapshotter,omitempty"`
 	// Damage is nil unless one of its databases is damaged.
 	Damage *Damage `json:"damage,omitempty"`
+	// LockedBy is the process outside Unit that has locked its database while it is down; 0 if there is none.
+	LockedBy int `json:"lockedBy,omitempty"`
+	// Truncated is nil unless pods fail, and files of layers are shorter than in their images.
+	Truncated *Truncated `json:"truncated,omitempty"`
 	// Replaced is nil unless the database that it has open is no longer the one in Root.
 	Replaced *Replaced `json:"replaced,omitempty"`
 	// Beneath is nil unless a mount hides an earlier store at Root.
@@ -115,6 +127,13 @@ type Damage struct {
 	Path   string `json:"path"`
 	Device string `json:"device,omitempty"`
 	Reason string `json:"reason"`
+}
+
+// Truncated are the files of layers that have lost their ends.
+type Truncated struct {
+	Files  int      `json:"files"`
+	First  string   `json:"first"`
+	Images []string `json:"images"`
 }
 
 // Replaced says what has become of the database that containerd has open.

@@ -65,10 +65,14 @@ func callFails(facts Facts) []finding.Finding {
 	if call == nil || facts.Now.Sub(call.At) >= failedFor {
 		return nil
 	}
-	return []finding.Finding{{
-		Severity: finding.Error, Label: "FAILED", State: "FAILING", Summary: termtext.Clock(call.At, facts.Now) + " " + call.Text,
-		Headline: "Calls have failed for lack of space" + thoughNotShort,
-	}}
+	f := finding.Finding{Severity: finding.Info, Label: "FAILED", Summary: termtext.Clock(call.At, facts.Now) + " " + call.Text}
+	isOver := facts.Health.LastStart.After(call.At) && !facts.FailedCallIsPull // a container needs less room than an image
+	if !isOver {
+		f.Severity = finding.Error
+		f.State = "FAILING"
+		f.Headline = "Calls have failed for lack of space" + thoughNotShort
+	}
+	return []finding.Finding{f}
 }
 
 func stepForLack(p enospc.Failure) finding.Step {

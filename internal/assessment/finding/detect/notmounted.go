@@ -12,7 +12,7 @@ const NotMounted finding.Kind = "not-mounted"
 func notMounted(facts Facts) (found []finding.Finding) {
 	health := facts.Health
 	for _, mountpoint := range health.NotMounted {
-		what := "nothing is mounted on " + termtext.Name(mountpoint) + ", though /etc/fstab has a disk for it"
+		what := "the disk that /etc/fstab has for " + termtext.Name(mountpoint) + " is not mounted"
 		f := finding.Finding{Severity: finding.Warning, Label: "BROKEN", State: "NOT MOUNTED", Summary: what + ": its files go to the disk below"}
 		f.Headline = "No disk is short, but one is not mounted."
 		if symptoms := health.symptoms(); len(symptoms) > 0 {

@@ -1,7 +1,6 @@
 package detect
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -30,6 +29,7 @@ func podsFail(facts Facts) (found []finding.Finding) {
 		why   string
 	}{
 		{podstart.Storage, ", for an error of storage"},
+		{podstart.Store, ": containerd's database does not match its snapshots or blobs, as when some are lost"},
 		{podstart.Image, ": an image on the node is damaged, or is for another processor"},
 		{podstart.Unknown, ", for a cause that cleave does not know"},
 		{podstart.Network, ": the network or a registry fails, which is no matter of storage"},
@@ -47,7 +47,7 @@ func podsFail(facts Facts) (found []finding.Finding) {
 			f.Evidence = nil
 		}
 		othersStart := facts.Health.LastStart.After(newest.Since.Add(longWait))
-		isStorage := group.cause == podstart.Storage || group.cause == podstart.Image
+		isStorage := group.cause != podstart.Unknown && group.cause != podstart.Network
 		switch {
 		case othersStart && !isStorage:
 			f = notFirst(f, finding.Warning, waits)
@@ -73,7 +73,7 @@ func notFirst(f finding.Finding, severity finding.Severity, waits []podstart.Wai
 
 func podsWait(facts Facts) (found []finding.Finding) {
 	if waits := facts.notOnPurpose(facts.Health.waitingFor(podstart.Specification)); len(waits) > 0 {
-		f := finding.Finding{Summary: cantStart(waits) + " for what its specification names: " + said(termtext.Name(waits[0].Pod), waits[0].Error)[0]}
+		f := finding.Finding{Summary: cantStart(waits) + ", for something that the pod names: " + said(termtext.Name(waits[0].Pod), waits[0].Error)[0]}
 		found = append(found, notFirst(f, finding.Warning, waits))
 	}
 	isRecent := func(w podstart.Wait) bool { return facts.Now.Sub(w.Since) < longWait }
@@ -111,19 +111,15 @@ func (f Facts) stepsFor(wait podstart.Wait) (steps []finding.Step) {
 	steps = append(steps, finding.Step{
 		Command: "kubectl describe pod " + shell.Quote(name) + " -n " + shell.Quote(namespace), Risk: finding.Ask, Text: "shows all of its errors",
 	})
-	if cause == podstart.Image && wait.Image != "" {
+	mayBeOneImage := cause == podstart.Image || cause == podstart.Store && !strings.Contains(wait.Error, "sandbox")
+	if mayBeOneImage && wait.Image != "" {
 		steps = append(steps, finding.Step{
 			Command: "crictl rmi " + shell.Quote(wait.Image), Risk: finding.Lossy,
 			Text: "has the image pulled anew: check first that its registry has it. Delete its pods too, since their containers keep its layers",
 		})
 	}
-	if cause != podstart.Unknown && runtime.Root != "" && concernsStore.MatchString(wait.Error) {
-		reset := runtime.resetStore(f.Now)
-		reset.Text = "if nothing else helps: " + reset.Text
-		steps = append(steps, reset)
+	if cause == podstart.Store && runtime.Root != "" {
+		steps = append(steps, runtime.lastResort(f.Now))
 	}
 	return steps
 }
-
-// concernsStore matches the errors that come from containerd's own records, and not from a volume.
-var concernsStore = regexp.MustCompile(`(?i)snapshot|content digest|blob |\bbolt|invalid database`)

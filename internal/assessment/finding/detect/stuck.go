@@ -33,9 +33,11 @@ func stuck(facts Facts) (found []finding.Finding) {
 		}
 		found = append(found, f)
 	}
+	// A directory's figures are kept under the device that it was last seen on. The check knows which one is silent now.
+	isLocated := len(finding.Findings(found).Critical()) > 0
 	for _, fs := range facts.Filesystems {
 		isListed := slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Device == fs.Device })
-		if !fs.Stuck || isListed {
+		if !fs.Stuck || isListed || fs.Essential && isLocated {
 			continue
 		}
 		f := stuckFinding(fs.Device, fs.Name)

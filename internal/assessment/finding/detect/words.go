@@ -63,7 +63,7 @@ func (h Health) symptoms() []string {
 
 // failing returns the pods that have an error which may be the node's, the newest first.
 func (h Health) failing() []podstart.Wait {
-	return h.waitingFor(podstart.Storage, podstart.Image, podstart.SandboxImage, podstart.Unknown)
+	return h.waitingFor(podstart.Storage, podstart.Store, podstart.Image, podstart.SandboxImage, podstart.Unknown)
 }
 
 // waitingFor returns the pods that wait for one of some causes, the newest first.
@@ -146,6 +146,13 @@ func (r Runtime) resetStore(now time.Time) finding.Step {
 		Risk:    finding.Disruptive,
 		Text:    "puts " + what + " aside: containers start anew and images are pulled again; volumes stay. Delete that directory once pods run",
 	}
+}
+
+// lastResort is [Runtime.resetStore] after a step that loses less.
+func (r Runtime) lastResort(now time.Time) finding.Step {
+	step := r.resetStore(now)
+	step.Text = "if nothing else helps: " + step.Text
+	return step
 }
 
 // units are the kubelet's and the runtime's, each once.
