@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/pelletier/go-toml/v2"
 
@@ -158,17 +157,6 @@ func socketOf(k *kubelet.Settings, own []string, known []Distribution) string {
 		}
 	}
 	return config.Default().Runtime.Endpoint.Path()
-}
-
-// exists and absent are both false for a path on a disk that fails, or that this user may not search.
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
-func absent(path string) bool {
-	_, err := os.Stat(path)
-	return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
 // runFolder is the folder of a socket, with /run for /var/run.

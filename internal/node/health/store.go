@@ -12,8 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/blocks"
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
@@ -68,7 +66,8 @@ func (k *check) damagedDatabase(ctx context.Context) *detect.Damage {
 // strangerWithLock returns the process that has locked containerd's database, unless that is the runtime itself; 0 otherwise.
 func (k *check) strangerWithLock(ctx context.Context, unit string) int {
 	path := filepath.Join(k.runtime.root, ondisk.Database)
-	pid, _ := probe(ctx, &k.probes, "lock", func() (int, error) { return lockHolder(path), nil }) //nolint:errcheck // then none is known
+	mounts := k.mounts
+	pid, _ := probe(ctx, &k.probes, "lock", func() (int, error) { return lockHolder(path, mounts), nil }) //nolint:errcheck // then none is known
 	isRuntime := pid == k.runtime.pid || strings.Contains(readText(procFile(pid, "cgroup")), "/"+unit+".service")
 	if isRuntime {
 		return 0
@@ -77,12 +76,13 @@ func (k *check) strangerWithLock(ctx context.Context, unit string) int {
 }
 
 // lockHolder returns the process that has an exclusive flock(2) on a file; 0 if there is none (proc_locks(5)).
-func lockHolder(path string) int {
+func lockHolder(path string, mounts fsstats.MountTable) int {
 	var file syscall.Stat_t
 	if syscall.Stat(path, &file) != nil {
 		return 0
 	}
-	id := fmt.Sprintf("%02x:%02x:%d", unix.Major(file.Dev), unix.Minor(file.Dev), file.Ino)
+	device := mounts.Of(mounts.Resolve("", path)).Device
+	id := fmt.Sprintf("%02x:%02x:%d", device.Major, device.Minor, file.Ino)
 	for line := range strings.Lines(readText("/proc/locks")) {
 		var number, lockedID string
 		var pid int
