@@ -75,7 +75,7 @@ func readGroupFrom(path string) (lvm.Group, error) {
 	if err != nil {
 		return lvm.Group{}, err
 	}
-	defer disk.Close()
+	defer disk.Close() //nolint:errcheck // only read
 	return lvm.ReadDisk(disk)
 }
 
