@@ -178,6 +178,7 @@ cleave_filesystem_unmeasured{device="8:1",mountpoint="/",role="nodefs"} 1
 cleave_filesystem_unmeasured{device="8:2",mountpoint="/odd�",role="imagefs"} 0
 cleave_filesystem_used_bytes{device="8:1",mountpoint="/",role="nodefs"} 55
 cleave_filesystem_used_bytes{device="8:2",mountpoint="/odd�",role="imagefs"} 0
+cleave_findings{device="8:1",kind="read-only",severity="critical"} 1
 cleave_forecast_seconds{signal="imagefs.available"} 30
 cleave_heap_bytes 5
 cleave_image_exclusive_bytes{image="registry.example/app:1"} 1000
@@ -221,6 +222,7 @@ cleave_series_left_out{kind="emptyDir"} 0
 cleave_series_left_out{kind="image"} 0
 cleave_series_left_out{kind="limit"} 0
 cleave_series_left_out{kind="pod"} 0
+cleave_storage_broken 1
 cleave_survey_age_seconds 3
 cleave_survey_seconds 0.5
 cleave_walk_entries_total{reason="first"} 100

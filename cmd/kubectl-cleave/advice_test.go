@@ -135,7 +135,7 @@ func TestPrintedCommandsAreTheUsers(t *testing.T) {
 			return slices.ContainsFunc(append(root.Commands(), root), func(c *cobra.Command) bool { return c.Flag(name) != nil })
 		}
 		// A flag in a sentence has a word before it. These are of commands that the same line names.
-		flag, inCommand := regexp.MustCompile(`(?:[a-z,;:] |\()--([a-z-]+)`), regexp.MustCompile("`[^`]*`|^(cleave|kubectl|journalctl|mount|docker|podman|buildctl) .*")
+		flag, inCommand := regexp.MustCompile(`(?:[a-z,;:] |\()--([a-z-]+)`), regexp.MustCompile("`[^`]*`|^(cleave|kubectl|journalctl|dmesg|u?mount|fsfreeze|ctr|docker|podman|buildctl) .*")
 		ofOthers := []string{"audit-log-maxbackup"}
 		for _, text := range ofNode {
 			for _, m := range flag.FindAllStringSubmatch(inCommand.ReplaceAllString(gateway.Advice{}.Text(text), ""), -1) {

@@ -57,7 +57,7 @@ func TestKubeletHasAnotherRoot(t *testing.T) {
 	n.start(t, "etl", node.BusyboxImage, "fallocate -l 220M /scratch/spill"+stay)
 	n.prints(t, `(?s)^SHORT .*WHO    shop/etl .*! nodefs: the kubelet's --root-dir is \S+, but filesystems.nodefs is`, "status")
 	for range 2 {
-		if out, _ := testnode.Output(t.Context(), n.Cleave, "doctor"); !regexp.MustCompile(`(?s)warn +layout .*--root-dir.*fail +disks`).MatchString(out) { //nolint:errcheck // it fails
+		if out, _ := testnode.Output(t.Context(), n.Cleave, "doctor"); !regexp.MustCompile(`(?s)fail +disks.*warn +layout .*--root-dir`).MatchString(out) { //nolint:errcheck // it fails
 			t.Errorf("cleave doctor:\n%s", out)
 		}
 		testnode.Must(t, n.Cleave.Stop(t.Context()))

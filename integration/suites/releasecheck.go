@@ -43,7 +43,7 @@ func releaseChecks() []check {
 		{"test-fills", "node", vars{"SEEDS": "20"}, "all is never called well while a pod can't write"},
 		{"test-prunes", "node", nil, "a prune harms no pod"},
 		{"test-cluster-first-answer", "cluster", nil, "the guide A node is full"},
-		{"test-broken", "cluster", nil, "all is never called well on a broken node"},
+		{"test-broken", "node", nil, "all is never called well on a broken node"},
 		{"test-cluster-large", "cluster", nil, "looking costs no pod"},
 		{"test-cluster-evicted", "cluster", nil, "the guide My pod was evicted"},
 		{"test-cluster-requests", "cluster", nil, "following its advice costs no pod"},

@@ -170,7 +170,7 @@ func suites() []row {
 		steps: []step{goTest{name: "cluster-remedies", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1 CLEAVE_DOCKER=${DOCKER}", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestRemedies$", noRace: true}},
 	}, {
 		name: "test-broken", about: "In a cluster by kubeadm, nodes are broken in many ways: whenever a new pod can't start or write, cleave says so, and its commands help",
-		takes: "15 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		takes: "18 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"CASES", ".*", "a pattern for the ways, such as 'xfs-.*|heavy-io'"},
 			{"SIDES", "plain|daemon", "a pattern for the nodes of each way: with nothing installed, and with the daemon"},

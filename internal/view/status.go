@@ -469,6 +469,9 @@ func (s Status) Problems(now time.Time) (out []string) {
 	case s.Direct != nil && s.Direct.Skipped:
 		out = append(out, "large folders on disks with room were not measured: --all waits for them")
 	}
+	if isOlderDaemon := s.PID != 0 && s.Direct == nil && s.Health.At.IsZero(); isOlderDaemon {
+		out = append(out, "whether pods can start was not checked: the running cleave is older than this command, or has just started")
+	}
 	for _, r := range s.Stuck {
 		out = append(out, fmt.Sprintf("%s: not updated for %s: %s", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason))
 	}

@@ -59,7 +59,7 @@ func ReadDisk(device io.ReaderAt) (Group, error) {
 	return Parse(string(text))
 }
 
-// checksum is CRC-32 with LVM's seed, and without the usual inversions.
+// checksum is CRC32 with LVM's seed, and without the usual inversions.
 func checksum(text []byte) uint32 {
 	return ^crc32.Update(^uint32(checksumSeed), crc32.IEEETable, text)
 }

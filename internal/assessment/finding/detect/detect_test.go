@@ -45,6 +45,15 @@ func podFails(message string) change {
 	}
 }
 
+// stalls adds a pod that needs nothing but the node, and has had no sandbox and no error for a minute.
+func stalls(f *detect.Facts) {
+	f.Health.Waiting = []podstart.Wait{{Pod: "shop/web", Since: now.Add(-time.Minute), NoSandbox: true, LocalVolumes: true}}
+}
+
+func callHasFailed(f *detect.Facts) {
+	f.FailedCall = &detect.Event{At: now.Add(-time.Minute), Text: "no space left on device"}
+}
+
 func available(bytes uint64) change {
 	return func(f *detect.Facts) {
 		f.Disks[0].Available = bytes
@@ -125,6 +134,20 @@ func TestAll(t *testing.T) {
 		{"a pod that names no image", []change{podFails(`failed to resolve reference "web:1": not found`)}, []string{"pods-wait warning"}, ""},
 		{"a pod that has waited long", []change{podFails("")}, []string{"pods-wait warning"}, ""},
 		{"a pod that has just come", []change{podFails(""), func(f *detect.Facts) { f.Health.Waiting[0].Since = now.Add(-time.Minute) }}, nil, ""},
+		{"a pod without a sandbox", []change{stalls}, []string{"pods-stall critical"}, "journalctl -u kubelet"},
+		{"that pod, a second earlier", []change{stalls, func(f *detect.Facts) { f.Now = now.Add(-time.Second) }}, nil, ""},
+		{"that pod, while others start", []change{stalls, othersStart}, nil, ""},
+		{"that pod, with a volume to attach", []change{stalls, func(f *detect.Facts) { f.Health.Waiting[0].LocalVolumes = false }}, nil, ""},
+		{"that pod, pulling its image", []change{stalls, func(f *detect.Facts) { f.Health.Waiting[0].NoSandbox = false }}, nil, ""},
+		{"truncated layers", []change{podFails("ttrpc: closed"), func(f *detect.Facts) {
+			f.Health.Runtime.Truncated = &detect.Truncated{Files: 1, First: "/l/pause", Images: []string{"pause:1"}}
+		}}, []string{"layers-truncated critical"}, "crictl rmi pause:1"},
+		{"a locked database", []change{runtimeDown, func(f *detect.Facts) { f.Health.Runtime.LockedBy = 7 }}, []string{"database-locked critical"}, "-p 7"},
+		{"a condition that is seen from outside", []change{stalls, func(f *detect.Facts) { f.Conditions.StorageBroken = "/ is read-only" }},
+			[]string{"storage-broken critical"}, ""},
+		{"a call has failed", []change{callHasFailed}, []string{"call-fails error"}, ""},
+		{"a container has started since", []change{callHasFailed, othersStart}, []string{"call-fails info"}, ""},
+		{"that says nothing about a pull", []change{callHasFailed, othersStart, func(f *detect.Facts) { f.FailedCallIsPull = true }}, []string{"call-fails error"}, ""},
 		{"a pod that cleave holds back", []change{podFails("refused"), func(f *detect.Facts) {
 			f.Held = []assessment.Hold{{Pod: assessment.Pod{Namespace: "shop", Name: "web"}}}
 		}},
