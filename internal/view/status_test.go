@@ -80,6 +80,7 @@ imagefs      0:42    /images/io.containerd.snapshotter.v1.overlayfs
 containerfs  0:42    /images/io.containerd.snapshotter.v1.overlayfs
 logs         8:1     /var/log
 ! figures are incomplete: one layer can't be read
+! whether pods can start was not checked: the running cleave is older than this command, or has just started
 ! containerfs: not updated for 7s: it does not answer
 ! split snapshotter: nothing is made or deleted, image: it is not mounted: mount it
 ! 4 corrections of /m failed (slow)
