@@ -68,6 +68,10 @@ func benchmarks() []row {
 		takes: "6 min", root: true, distro: "nspawn", needs: "quiet", peers: containerd("etcd"),
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=7", packages: "./integration/cluster", flags: "-timeout 30m -run ^TestBenchJournal$"}},
 	}, {
+		name: "bench-healthy", about: "How much longer the verdict of a healthy node with 30 pods takes than with 0.1.0, with a daemon and without",
+		takes: "4 min", root: true, distro: "nspawn", needs: "git history, quiet", peers: containerd("etcd"),
+		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=11", packages: "./integration/cluster", flags: "-timeout 30m -run ^TestBenchHealthy$"}},
+	}, {
 		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk",
 		takes: "minutes", root: true,
 		steps: []step{goBench{packages: "./fsstats/walk", flags: "-bench ^BenchmarkAgainstContainerd$ -benchtime 15x", figures: []figure{
