@@ -81,7 +81,7 @@ func waitOf(pod *corev1.Pod, seen startEvents) *podstart.Wait {
 		return wait
 	}
 	wait.Error = seen.errors[pod.UID]
-	wait.NoSandbox = seen.complete && wait.Error == "" && !seen.pulling[pod.UID]
+	wait.NoSandbox = seen.complete && wait.Error == "" && !seen.pastSandbox[pod.UID]
 	wait.LocalVolumes = !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
 		return v.EmptyDir == nil && v.HostPath == nil && v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil
 	})
@@ -94,15 +94,15 @@ type startEvents struct {
 	errors map[types.UID]string
 	// newestOnNode has the newest failure of a sandbox or container on each node.
 	newestOnNode map[string]corev1.Event
-	// pulling are the pods whose pull has begun. Their condition may say only afterwards that they have a sandbox.
-	pulling map[types.UID]bool
+	// pastSandbox are the pods that have come as far as an image. Their condition may say only later that they have a sandbox.
+	pastSandbox map[types.UID]bool
 	// complete says that all events were listed.
 	complete bool
 }
 
 func (c *Cluster) startEvents(ctx context.Context, withPulls bool) startEvents {
 	const ofPods = "involvedObject.kind=Pod,source=kubelet"
-	seen := startEvents{errors: map[types.UID]string{}, newestOnNode: map[string]corev1.Event{}, pulling: map[types.UID]bool{}}
+	seen := startEvents{errors: map[types.UID]string{}, newestOnNode: map[string]corev1.Event{}, pastSandbox: map[types.UID]bool{}}
 	times := map[types.UID]time.Time{}
 	warningsErr := forEach(ctx, c, listing{api: coreAPI, resource: "events", fields: "type=Warning," + ofPods}, func(e *corev1.Event) {
 		uid := e.InvolvedObject.UID
@@ -119,10 +119,13 @@ func (c *Cluster) startEvents(ctx context.Context, withPulls bool) startEvents {
 	if !withPulls {
 		return seen
 	}
-	pullsErr := forEach(ctx, c, listing{api: coreAPI, resource: "events", fields: "reason=Pulling," + ofPods}, func(e *corev1.Event) {
-		seen.pulling[e.InvolvedObject.UID] = true
-	})
-	seen.complete = warningsErr == nil && pullsErr == nil
+	seen.complete = warningsErr == nil
+	for _, reason := range []string{"Pulling", "Pulled"} {
+		err := forEach(ctx, c, listing{api: coreAPI, resource: "events", fields: "reason=" + reason + "," + ofPods}, func(e *corev1.Event) {
+			seen.pastSandbox[e.InvolvedObject.UID] = true
+		})
+		seen.complete = seen.complete && err == nil
+	}
 	return seen
 }
 

@@ -21,7 +21,7 @@ func TestStateOfANodeWithAPendingPod(t *testing.T) {
 		want   string
 	}{
 		{"nothing has happened", func(*corev1.Pod, *startEvents) {}, "PODS STALL"},
-		{"it pulls", func(_ *corev1.Pod, e *startEvents) { e.pulling = map[types.UID]bool{"u": true} }, calmState},
+		{"it pulls", func(_ *corev1.Pod, e *startEvents) { e.pastSandbox = map[types.UID]bool{"u": true} }, calmState},
 		{"the events are unknown", func(_ *corev1.Pod, e *startEvents) { e.complete = false }, calmState},
 		{"it lacks a Secret", func(_ *corev1.Pod, e *startEvents) { e.errors = map[types.UID]string{"u": `secret "s" not found`} }, calmState},
 		{"it has a claim", func(p *corev1.Pod, _ *startEvents) {

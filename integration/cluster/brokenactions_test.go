@@ -119,10 +119,15 @@ func unmountSpare(dir string) action {
 	}
 }
 
-// corrupt overwrites a database of containerd behind its first two pages, as a power cut may.
+// overwrite gives a database other bytes behind its first two pages, as a power cut may.
+func overwrite(database string) action {
+	return onNode("db=" + database + `
+		head -c $(($(stat -c %s $db) - 8192)) /dev/zero | tr '\0' x | dd of=$db bs=4096 seek=2 conv=notrunc status=none`)
+}
+
+// corrupt overwrites a database while containerd is stopped.
 func corrupt(database string) action {
-	return onNode(stopNode + "db=" + containerdDir + "/" + database + `
-		head -c $(($(stat -c %s $db) - 8192)) /dev/zero | tr '\0' x | dd of=$db bs=4096 seek=2 conv=notrunc status=none` + startNode)
+	return inTurn(onNode(stopNode), overwrite(database), onNode(startNode))
 }
 
 // fillUp takes the last byte of a filesystem with one file.

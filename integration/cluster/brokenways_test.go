@@ -23,7 +23,7 @@ func both(a, b string) string { return fmt.Sprintf("(%[1]s).*(%[2]s)|(%[2]s).*(%
 
 // knownWays are the ways that cleave's findings were made for.
 func knownWays() []way {
-	return slices.Concat(failingDiskWays(), hangingWays(), mountWays(), fullWays(), containerdWays(), otherWays())
+	return slices.Concat(failingDiskWays(), hangingWays(), mountWays(), fullWays(), containerdWays(), twoDiskWays(), otherWays())
 }
 
 func failingDiskWays() []way {
@@ -128,10 +128,10 @@ func containerdWays() []way {
 	)
 	useOverlayfs := onNode(`sed -i "s/^snapshotter = .*/snapshotter = 'overlayfs'/; /^\[proxy_plugins/,\$d" /etc/containerd/config.toml; systemctl restart containerd`)
 	return []way{{
-		name: "corrupt-meta-db", breaks: corrupt("io.containerd.metadata.v1.bolt/meta.db"),
+		name: "corrupt-meta-db", breaks: corrupt(containerdDir + "/io.containerd.metadata.v1.bolt/meta.db"),
 		cause: both(damagedCause, `meta\.db`), condition: corev1.ConditionTrue,
 	}, {
-		name: "corrupt-snapshotter-db", breaks: corrupt("io.containerd.snapshotter.v1.overlayfs/metadata.db"),
+		name: "corrupt-snapshotter-db", breaks: corrupt(overlayfsDir + "/metadata.db"),
 		cause: both(damagedCause, `metadata\.db`), condition: corev1.ConditionTrue,
 	}, {
 		name: "containerd-stopped", breaks: onNode("systemctl stop containerd"),
@@ -152,8 +152,35 @@ func containerdWays() []way {
 	}}
 }
 
+// twoDiskWays damage a database where containerd's root has mounts, so that its directories can't be moved.
+func twoDiskWays() []way {
+	const mainDatabase = containerdDir + "/io.containerd.metadata.v1.bolt/meta.db"
+	moved := func(flags string) action { return onNode("cleave install --yes --images " + spareDir + flags) }
+	mountSnapshots := whileStopped("cp -a " + overlayfsDir + " " + spareDir + "/overlayfs\n" +
+		"echo '" + spareDir + "/overlayfs " + overlayfsDir + " none bind' >>/etc/fstab; mount " + overlayfsDir)
+	second := diskAt(spareDir, ext4Disk())
+	return []way{{
+		name: "dedicated-corrupt-db", disks: second, breaks: inTurn(moved(" --containers "+spareDir), corrupt(mainDatabase)),
+		cause: both(damagedCause, `meta\.db`), condition: corev1.ConditionTrue,
+	}, {
+		name: "split-corrupt-db", disks: second,
+		breaks: inTurn(moved(""), overwrite("/var/lib/cleave/snapshotter/metadata.db"), onNode("systemctl kill --signal=KILL cleave-snapshotter")),
+		cause:  both(damagedCause, `metadata\.db`), condition: corev1.ConditionTrue,
+	}, {
+		name: "own-mount-corrupt-db", disks: second, breaks: inTurn(mountSnapshots, corrupt(mainDatabase)),
+		cause: both(damagedCause, `meta\.db`), condition: corev1.ConditionTrue,
+	}}
+}
+
 func otherWays() []way {
 	return []way{{
+		name: "pause-not-executable", breaks: whileStopped("find " + overlayfsDir + "/snapshots -type f -exec chmod a-x {} +"),
+		cause: `permission denied`, condition: corev1.ConditionFalse,
+		undo: onNode("find " + overlayfsDir + "/snapshots -type f -exec chmod a+x {} +"),
+	}, {
+		name: "runc-missing", breaks: onNode("mv $(command -v runc) /root"),
+		cause: `runc`, condition: corev1.ConditionFalse, undo: onNode("cp /root/runc /usr/local/bin"),
+	}, {
 		name: "pods-immutable", breaks: onNode("chattr +i " + kubeletDir + "/pods"),
 		cause: `(?i)immutable`, condition: corev1.ConditionFalse, undo: onNode("chattr -i " + kubeletDir + "/pods"),
 	}, {

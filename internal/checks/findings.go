@@ -64,7 +64,7 @@ func checkOf(kind finding.Kind) string {
 	case detect.Undone:
 		return "install"
 	case detect.SnapshotterDown, detect.KubeletDown, detect.SandboxImage, detect.LayersTruncated, detect.LostContainers,
-		detect.NotReady, detect.PodsFail, detect.PodsStall, detect.PodsWait, detect.DiskPressure:
+		detect.CutOff, detect.NotReady, detect.PodsFail, detect.PodsStall, detect.PodsWait, detect.DiskPressure:
 		return startCheck
 	}
 	return disksCheck

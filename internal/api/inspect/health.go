@@ -60,8 +60,8 @@ func Examine(ctx context.Context, found node.Found) (view.Status, error) {
 // withBeneath looks for a store beneath containerd's root, which the daemon's unit may not.
 func withBeneath(s view.Status) view.Status {
 	lacksSandboxImage := len(s.Detect(time.Now()).Of(detect.SandboxImage)) > 0
-	if lacksSandboxImage && s.Health.Runtime.Root != "" {
-		s.Health.Runtime.Beneath = health.StoreBeneath(s.Health.Runtime.Root)
+	if lacksSandboxImage {
+		s.Health.Runtime.Beneath = health.StoreBeneath(s.Health)
 	}
 	return s
 }

@@ -3,12 +3,9 @@
 package podstart
 
 import (
-	"regexp"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/cleave-cri/cleave/internal/assessment/enospc"
 )
 
 // RetryWithin is the longest pause after which the kubelet tries again to start a pod. An older error is over.
@@ -72,62 +69,4 @@ func Of(pod string, scheduled time.Time, containers []corev1.ContainerStatus) *W
 
 func failedToStart(end *corev1.ContainerStateTerminated) bool {
 	return end.Reason == "StartError" || end.Reason == "ContainerCannotRun"
-}
-
-// Cause says where the reason for a wait lies.
-type Cause int
-
-// The causes.
-const (
-	// NoError means that nothing has failed yet.
-	NoError Cause = iota
-	// Unknown means that the error is none of the others.
-	Unknown
-	// NoSpace means that a disk or a limit of the kernel has run out.
-	NoSpace
-	// SandboxImage means that the image of all sandboxes is missing, and can't be pulled.
-	SandboxImage
-	// Image means that the node's copy of an image is damaged.
-	Image
-	// Store means that containerd's database lists a snapshot or blob that is gone, or lacks one that is there.
-	Store
-	// Storage means that a filesystem or containerd's store has failed in another way.
-	Storage
-	// Network means that the pod network or a registry has failed.
-	Network
-	// Specification means that the pod names something that does not exist, or that it may not have.
-	Specification
-)
-
-// causes is searched from the top.
-var causes = [...]struct {
-	cause Cause
-	words *regexp.Regexp
-}{
-	{Storage, regexp.MustCompile(`(?i)input/output error|structure needs cleaning|stale (nfs )?file handle|bad message$`)},
-	{Store, regexp.MustCompile(`(?i)content digest \S+ not found|blob \S+ expected at|blob not found|snapshot \S+ (does not exist|already exists)|missing parent|` +
-		`/snapshots/\d+\S*: no such file`)},
-	{Image, regexp.MustCompile(`(?i)exec format error|failed to extract layer|wrong diff id`)},
-	{SandboxImage, regexp.MustCompile(`(?i)failed to (get|pull) sandbox image|failed to create (pod )?sandbox.*failed to pull`)},
-	{Network, regexp.MustCompile(`(?i)network is not ready|setup network for sandbox|\bcni\b|resolv\.conf|dial (tcp|udp)|\btls\b|x509|too many requests|status.*: 5\d\d`)},
-	{Specification, regexp.MustCompile(`(?i)failed to resolve (reference|image)|pull access denied|unauthorized|no match for platform|invalid reference format|` +
-		`pull policy of never|^back-off pulling image "[^"]*"$|(secret|configmap)s? "[^"]*" not (found|registered)|couldn't find key|runAsNonRoot|` +
-		`executable file not found|exec: "[^"]*": (stat|permission denied)|error mounting|hostPath type check|no runtime for|PostStartHook`)},
-	{Storage, regexp.MustCompile(`(?i)read-only file system|snapshot|rootfs|overlay|\bbolt|invalid database|/io\.containerd\.(content|metadata|grpc)|pod data directories|log directory`)},
-}
-
-// Cause reads the error.
-func (w Wait) Cause() Cause {
-	if w.Error == "" {
-		return NoError
-	}
-	if enospc.InError(w.Error) != "" {
-		return NoSpace
-	}
-	for _, c := range &causes {
-		if c.words.MatchString(w.Error) {
-			return c.cause
-		}
-	}
-	return Unknown
 }

@@ -73,6 +73,9 @@ func isFaulty(d detect.DiskFault) bool {
 func (k *check) faultOf(directories []examined, stalledSince time.Time) detect.DiskFault {
 	mount := directories[0].mount
 	fault := detect.DiskFault{Device: mount.Device.String(), Source: mount.Source, Type: mount.Type, Mountpoint: mount.Mountpoint, SilentSince: stalledSince}
+	if tops := k.mounts.Tops(mount.Device); mount.Root != "/" && len(tops) > 0 { // people know a disk by its own mount point, not by a bind mount's
+		fault.Mountpoint = tops[0]
+	}
 	for _, e := range directories {
 		isUsed := !errors.Is(e.err, fs.ErrNotExist)
 		fault.Essential = fault.Essential || e.essential && isUsed

@@ -42,6 +42,9 @@ type Checker struct {
 	runtime  runtimeProcess
 	stalls   map[fsstats.Device]stall
 	suspects suspects
+	// truncated is the result of the last comparison of layers with their images.
+	truncated  *detect.Truncated
+	comparedAt time.Time
 	// logs has the last result of each search in a log.
 	logs map[string]logResult
 }

@@ -70,3 +70,17 @@ func TestLinesSince(t *testing.T) {
 		t.Errorf("%q, want %q", got, thisBoot)
 	}
 }
+
+func TestAPIServerError(t *testing.T) {
+	t.Parallel()
+	const line = `.0 kubelet[7]: E0105 1 controller.go:1] "Failed to ensure lease exists, will retry" err="Get \"https://a\": refused" interval="7s"` + "\n"
+	for journal, want := range map[string]string{
+		"95" + line + "65" + line: `Get "https://a": refused`,
+		"95" + line + "88" + line: "", // it has just begun
+		"70" + line + "60" + line: "", // it is over
+	} {
+		if got := apiServerError(journal, time.Unix(100, 0)); got != want {
+			t.Errorf("%q, want %q for\n%s", got, want, journal)
+		}
+	}
+}

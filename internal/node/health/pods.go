@@ -46,14 +46,21 @@ func (k *check) findWaitingPods(ctx context.Context) {
 	if k.kubelet == nil {
 		return
 	}
-	known := k.node.Pods().All()
-	if k.needsLog(known) {
+	pods := k.node.Pods()
+	known := pods.All()
+	isListed := slices.ContainsFunc(pods.Sources, func(s kube.SourceState) bool {
+		return s.Name == kube.SourceAPIServer && s.AsOf != nil && s.Problem == ""
+	})
+	if k.needsLog(known, isListed) {
 		log := k.journal(ctx, fmt.Sprint("_PID=", k.kubelet.PID))
 		k.suspects.errors = startErrors(log, time.Now())
 		k.suspects.hasLog = log != ""
 		k.suspects.readAt = time.Now()
+		if !isListed {
+			k.found.APIServerError = apiServerError(log, time.Now())
+		}
 	}
-	if len(known) == 0 {
+	if len(known) == 0 && !isListed {
 		k.found.Waiting = k.waitingByLog()
 		return
 	}
@@ -64,13 +71,14 @@ func (k *check) findWaitingPods(ctx context.Context) {
 	}
 }
 
-// needsLog reports whether the kubelet's log may have an error that is not known otherwise.
-func (k *check) needsLog(known []kube.Known) bool {
+// needsLog reports whether the kubelet's log may have an error that is not known otherwise. isListed says that
+// the API server has listed the pods.
+func (k *check) needsLog(known []kube.Known, isListed bool) bool {
 	hasSuspect := k.updateSuspects()
 	switch {
 	case k.depth == Routine && time.Since(k.suspects.readAt) < logRest:
 		return false
-	case len(known) > 0:
+	case isListed:
 		return slices.ContainsFunc(known, func(p kube.Known) bool { return p.Pod.Wait != nil && p.Pod.Wait.Error == "" })
 	}
 	return k.depth == Thorough || hasSuspect
@@ -186,4 +194,29 @@ func startErrors(journal string, now time.Time) map[string]startError {
 		all[strings.Clone(line.UID)] = e
 	}
 	return all
+}
+
+// leaseError matches the kubelet's lines about a heartbeat that has not reached the API server. It tries again every 7 s.
+var leaseError = regexp.MustCompile(`"Failed to (?:ensure lease exists, will retry|update lease)" err="(.*)"`)
+
+// apiServerError returns the kubelet's error if its heartbeats have been failing up to now; empty otherwise.
+func apiServerError(journal string, now time.Time) string {
+	const recent, lasting = 20 * time.Second, 30 * time.Second
+	newest := ""
+	for at, message := range messages(journal) {
+		age := now.Sub(at)
+		if newest == "" && age > recent || age > 2*lasting {
+			break
+		}
+		match := leaseError.FindStringSubmatch(message)
+		if match == nil {
+			continue
+		}
+		newest = cmp.Or(newest, match[1])
+		if age >= lasting {
+			text, _, _ := strings.Cut(newest, `" interval="`)
+			return strings.Clone(strings.ReplaceAll(text, `\"`, `"`))
+		}
+	}
+	return ""
 }

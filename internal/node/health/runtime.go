@@ -53,7 +53,6 @@ func (k *check) askRuntime(ctx context.Context) {
 	found := &k.found.Runtime
 	found.Name = kind.Name
 	found.Unit = unitOf(kind, socket)
-	found.Split = k.cfg.Snapshotter.Enabled()
 
 	limited, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()

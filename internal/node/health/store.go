@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/fsstats/blocks"
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
@@ -29,18 +29,46 @@ func (k *check) checkStore(ctx context.Context) {
 	}
 	found := &k.found.Runtime
 	found.Replaced = k.replacedDatabase(ctx)
-	if found.Down != "" || k.anyPodFails(podstart.Storage, podstart.Store, podstart.Image, podstart.Unknown) {
+	if found.Down != "" || k.splitSnapshotterIsDown() || k.anyPodFails(podstart.Storage, podstart.Store, podstart.Image, podstart.Unknown) {
 		found.Damage = k.damagedDatabase(ctx)
+		found.Records, _ = probe(ctx, &k.probes, "records", k.findRecords()) //nolint:errcheck // the disk's own fault is reported
 	}
 	if found.Down != "" && found.Unit != "" {
 		found.LockedBy = k.strangerWithLock(ctx, found.Unit)
 	}
-	if k.depth == Thorough && k.runtime.answers && k.anyPodFails(podstart.Image, podstart.Unknown) {
-		found.Truncated = k.truncatedLayers(ctx)
+	found.Truncated = k.truncatedLayers(ctx)
+	if soFar := k.found; k.anyPodFails(podstart.SandboxImage) {
+		found.Beneath, _ = probe(ctx, &k.probes, "beneath", func() (*detect.Beneath, error) { return StoreBeneath(soFar), nil }) //nolint:errcheck // then none is known
 	}
-	root := k.runtime.root
-	if k.anyPodFails(podstart.SandboxImage) {
-		found.Beneath, _ = probe(ctx, &k.probes, "beneath", func() (*detect.Beneath, error) { return StoreBeneath(root), nil }) //nolint:errcheck // then none is known
+}
+
+func (k *check) splitSnapshotterIsDown() bool {
+	if !k.cfg.Snapshotter.Enabled() {
+		return false
+	}
+	alive, err := unixsock.Alive(k.cfg.Snapshotter.StatusEndpoint.Path())
+	return err == nil && !alive
+}
+
+// findRecords returns the search for [detect.Runtime.Records]. A directory that is a mount point can't be moved.
+func (k *check) findRecords() func() ([]string, error) {
+	root, mounts, split := k.runtime.root, k.mounts, k.cfg.Snapshotter
+	return func() ([]string, error) {
+		resolved := mounts.Resolve("", root)
+		hasMounts := slices.ContainsFunc(mounts, func(m fsstats.Mount) bool {
+			return strings.HasPrefix(m.Mountpoint, resolved+"/io.containerd.")
+		})
+		records := []string{filepath.Join(root, ondisk.Database)}
+		switch overlay := ondisk.SnapshotterRoot(root, ondisk.Overlay); {
+		case hasMounts:
+			records = append(records, filepath.Join(overlay, "metadata.db"), filepath.Join(overlay, "snapshots"), split.Database)
+		case !split.Enabled():
+			return nil, nil
+		}
+		return slices.DeleteFunc(records, func(path string) bool {
+			_, err := os.Lstat(path)
+			return err != nil
+		}), nil
 	}
 }
 
@@ -50,7 +78,9 @@ func (k *check) anyPodFails(causes ...podstart.Cause) bool {
 
 func (k *check) damagedDatabase(ctx context.Context) *detect.Damage {
 	databases := []string{filepath.Join(k.runtime.root, ondisk.Database)}
-	if !k.cfg.Snapshotter.Enabled() {
+	if k.cfg.Snapshotter.Enabled() {
+		databases = append(databases, k.cfg.Snapshotter.Database)
+	} else {
 		databases = append(databases, filepath.Join(ondisk.SnapshotterRoot(k.runtime.root, ondisk.Overlay), "metadata.db"))
 	}
 	for _, path := range databases {
@@ -93,8 +123,23 @@ func lockHolder(path string, mounts fsstats.MountTable) int {
 	return 0
 }
 
-// truncatedLayers compares as many layers with their images as it can in the time of a probe.
+// truncationRest is for how long a routine check keeps the result of a comparison of layers.
+const truncationRest = 10 * time.Minute
+
+// truncatedLayers returns nil unless a pod fails in a way that truncated files can cause.
 func (k *check) truncatedLayers(ctx context.Context) *detect.Truncated {
+	if !k.runtime.answers || !k.anyPodFails(podstart.Image, podstart.Unknown) {
+		return nil
+	}
+	if k.depth == Thorough || time.Since(k.comparedAt) > truncationRest {
+		k.truncated = k.compareLayers(ctx)
+		k.comparedAt = time.Now()
+	}
+	return k.truncated
+}
+
+// compareLayers compares as many layers with their images as it can in the time of a probe.
+func (k *check) compareLayers(ctx context.Context) *detect.Truncated {
 	store := snapshot.NewStore(k.conn, k.cfg.Runtime.Namespace)
 	found, err := probe(ctx, &k.probes, "layers", func() (snapshot.Truncated, error) {
 		ctx, cancel := context.WithTimeout(ctx, probeLimit*3/4)
@@ -131,38 +176,19 @@ func (k *check) replacedDatabase(ctx context.Context) *detect.Replaced {
 		}
 		found := &detect.Replaced{OpenAs: name}
 		if name == resolved { // it has neither lost its name nor got another
-			found.Mountpoint = mounts.Of(resolved).Mountpoint
+			found.Mountpoint = newestMountAbove(mounts, resolved)
 		}
 		return found, nil
 	})
 	return replaced
 }
 
-// StoreBeneath returns the mount that hides a database of containerd at a root directory; nil if there is none. It needs
-// CAP_SYS_ADMIN and the calls for mounts, which the daemon's unit forbids.
-func StoreBeneath(root string) *detect.Beneath {
-	mounts, err := fsstats.OwnMounts()
-	if err != nil {
-		return nil
-	}
-	database := mounts.Resolve("", filepath.Join(root, ondisk.Database))
-	mountpoint := mounts.Of(database).Mountpoint
-	if mountpoint == "/" {
-		return nil
-	}
-	parent := mounts.Of(filepath.Dir(mountpoint)).Mountpoint
-	err = blocks.Uncover(parent, func(top string) error {
-		hidden, err := os.Stat(filepath.Join(top, strings.TrimPrefix(database, parent)))
-		if err != nil {
-			return err
+// newestMountAbove returns the last mount point in the table that contains a path. That mount covers the earlier ones below it.
+func newestMountAbove(mounts fsstats.MountTable, path string) string {
+	for _, m := range slices.Backward(mounts) {
+		if fsstats.Within(path, m.Mountpoint) {
+			return m.Mountpoint
 		}
-		if visible, err := os.Stat(database); err == nil && os.SameFile(hidden, visible) {
-			return fs.ErrNotExist
-		}
-		return nil
-	})
-	if err != nil {
-		return nil
 	}
-	return &detect.Beneath{Mountpoint: mountpoint, Parent: parent}
+	return ""
 }

@@ -1,6 +1,8 @@
 package detect
 
 import (
+	"slices"
+
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
@@ -19,5 +21,8 @@ func databaseDamaged(facts Facts) []finding.Finding {
 	f.Broken = true
 	f.Evidence = append([]string{quote(damage.Reason)}, health.symptoms()...)
 	f.Steps = []finding.Step{health.Runtime.resetStore(facts.Now)}
+	if records := health.Runtime.Records; len(records) > 0 && !slices.Contains(records, damage.Path) {
+		f.Steps = []finding.Step{{Risk: finding.Ask, Text: "stop containerd and restore that file from a backup, or drain the node and go back to overlayfs"}}
+	}
 	return []finding.Finding{f}
 }

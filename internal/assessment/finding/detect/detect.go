@@ -20,7 +20,7 @@ type detector struct {
 
 // detectors returns all of them. Among findings of one severity this is the order, so a cause comes before its symptoms.
 func detectors() []detector {
-	podSymptoms := []finding.Kind{PodsFail, PodsStall, PodsWait, NotReady}
+	podSymptoms := []finding.Kind{PodsFail, PodsStall, PodsWait, NotReady, CutOff}
 	nodeSymptoms := append([]finding.Kind{RuntimeDown, KubeletDown, SnapshotterDown, SandboxImage}, podSymptoms...)
 	diskSymptoms := append([]finding.Kind{DatabaseDamaged, RootReplaced, Directory, FilesystemErrors, Stuck, InstallStopped, Soon, Tight}, nodeSymptoms...)
 	return []detector{
@@ -31,7 +31,7 @@ func detectors() []detector {
 		{Frozen, frozen, nodeSymptoms},
 		{InstallStopped, installStopped, append([]finding.Kind{NotMounted, Directory}, nodeSymptoms...)},
 		{NotMounted, notMounted, append([]finding.Kind{Directory}, nodeSymptoms...)},
-		{DatabaseDamaged, databaseDamaged, nodeSymptoms},
+		{DatabaseDamaged, databaseDamaged, append([]finding.Kind{InstallStopped}, nodeSymptoms...)},
 		{DatabaseLocked, databaseLocked, nodeSymptoms},
 		{RootReplaced, rootReplaced, append([]finding.Kind{Directory}, nodeSymptoms...)},
 		{MountedOver, mountedOver, nodeSymptoms},
@@ -44,6 +44,7 @@ func detectors() []detector {
 		{LostContainers, lostContainers, nil},
 		{Short, short, nil},
 		{StorageBroken, storageBroken, podSymptoms},
+		{CutOff, cutOff, []finding.Kind{DiskPressure}},
 		{NotReady, notReady, []finding.Kind{PodsFail, PodsStall, PodsWait}},
 		{PodsFail, podsFail, nil},
 		{PodsStall, podsStall, []finding.Kind{PodsWait}},

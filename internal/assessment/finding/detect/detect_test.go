@@ -113,9 +113,15 @@ func TestAll(t *testing.T) {
 			[]string{"snapshotter-down critical"}, ""},
 		{"a damaged database", []change{runtimeDown, func(f *detect.Facts) { f.Health.Runtime.Damage = &detect.Damage{Path: "/var/lib/containerd/meta.db"} }},
 			[]string{"database-damaged critical broken"}, "mv /var/lib/containerd/io.containerd.* /var/lib/containerd/damaged-20270105-1200"},
+		{"a damaged database among mounts", []change{func(f *detect.Facts) {
+			f.InstallStopped = "a database is damaged"
+			f.Health.Runtime.Damage = &detect.Damage{Path: "/a/meta.db"}
+			f.Health.Runtime.Records = []string{"/a/meta.db", "/b/snapshots"}
+		}}, []string{"database-damaged critical broken"}, "for f in /a/meta.db /b/snapshots; do mv"},
 		{"a disk of fstab is missing, and pods run", []change{notMounted}, []string{"not-mounted warning"}, "reboot"},
 		{"a disk of fstab is missing, and containerd is down", []change{notMounted, runtimeDown}, []string{"not-mounted critical"}, "restart kubelet containerd"},
 		{"the sandbox image is beneath a mount", []change{noSandbox, beneath}, []string{"mounted-over critical"}, "cp -a"},
+		{"a store with running containers is not replaced", []change{noSandbox, beneath, othersStart}, []string{"sandbox-image critical"}, "import"},
 		{"an old store beneath a mount is harmless", []change{beneath}, nil, ""},
 		{"the sandbox image is nowhere", []change{noSandbox}, []string{"sandbox-image critical"}, "import"},
 		{"a mount covers the open database", []change{func(f *detect.Facts) { f.Health.Runtime.Replaced = &detect.Replaced{Mountpoint: "/var/lib/containerd"} }},
@@ -127,9 +133,19 @@ func TestAll(t *testing.T) {
 		{"lost containers on a full disk", []change{lost, available(0)}, []string{"lost-containers critical", "short error"}, "systemctl stop kubelet"},
 		{"lost containers that run twice", []change{lost, func(f *detect.Facts) { f.Health.Runtime.Lost[0].Replaced = true }},
 			[]string{"lost-containers critical"}, "tasks delete --force abc"},
-		{"an error that nobody has seen yet", []change{podFails("the flux capacitor is empty")}, []string{"pods-fail critical"}, "kubectl describe pod web -n shop"},
-		{"that error, while other pods start", []change{podFails("the flux capacitor is empty"), othersStart}, []string{"pods-fail warning"}, ""},
-		{"that error, on a short disk", []change{podFails("the flux capacitor is empty"), available(5 << 30)}, []string{"short error", "pods-fail error"}, ""},
+		{"an error that nobody has seen yet", []change{podFails("Failed to create sandbox: the flux capacitor is empty")}, []string{"pods-fail critical"}, "kubectl describe pod web -n shop"},
+		{"that error, while other pods start", []change{podFails("Failed to create sandbox: the flux capacitor is empty"), othersStart}, []string{"pods-fail error"}, ""},
+		{"that error, just after another pod's start", []change{podFails("Failed to create sandbox: EOF"), func(f *detect.Facts) {
+			f.Health.Waiting[0].Since = now.Add(-20 * time.Second)
+			f.Health.LastStart = now.Add(-5 * time.Second)
+		}}, []string{"pods-fail error"}, ""},
+		{"a line in fstab is not blamed for a pod's own error", []change{notMounted, podFails("the flux capacitor is empty")},
+			[]string{"pods-fail error", "not-mounted warning"}, ""},
+		{"such an error of a pod that has its sandbox", []change{podFails("the flux capacitor is empty")}, []string{"pods-fail error"}, ""},
+		{"that pod, while other pods start", []change{podFails("the flux capacitor is empty"), othersStart}, []string{"pods-fail warning"}, ""},
+		{"the API server is out of reach", []change{func(f *detect.Facts) { f.Health.APIServerError = "refused" }}, []string{"cut-off critical"}, ""},
+		{"it may lack space on this node", []change{available(0), func(f *detect.Facts) { f.Health.APIServerError = "refused" }}, []string{"short error", "cut-off error"}, ""},
+		{"that error, on a short disk", []change{podFails("Failed to create sandbox: the flux capacitor is empty"), available(5 << 30)}, []string{"short error", "pods-fail error"}, ""},
 		{"an error of storage, while other pods start", []change{podFails("open /x: input/output error"), othersStart}, []string{"pods-fail error"}, ""},
 		{"a pod that names no image", []change{podFails(`failed to resolve reference "web:1": not found`)}, []string{"pods-wait warning"}, ""},
 		{"a pod that has waited long", []change{podFails("")}, []string{"pods-wait warning"}, ""},

@@ -21,6 +21,8 @@ type Health struct {
 	Freeze  *Freeze `json:"freeze,omitempty"`
 	Runtime Runtime `json:"runtime"`
 	Kubelet Service `json:"kubelet"`
+	// APIServerError is the kubelet's, while it can't reach the API server.
+	APIServerError string `json:"apiServerError,omitempty"`
 	// Waiting are the pods that have not started.
 	Waiting []podstart.Wait `json:"waiting,omitempty"`
 	// LastStart is when the newest running container was created.
@@ -104,8 +106,8 @@ type Runtime struct {
 	Name string `json:"name,omitempty"`
 	// Root is containerd's root directory; empty for another runtime.
 	Root string `json:"root,omitempty"`
-	// Split says that cleave's install has mounts in Root.
-	Split bool `json:"split,omitempty"`
+	// Records is empty if all in Root can be moved aside. Otherwise it has the databases and directories to move instead.
+	Records []string `json:"records,omitempty"`
 	// SilentSnapshotter names the configured snapshotter and its socket, if it does not answer.
 	SilentSnapshotter string `json:"silentSnapshotter,omitempty"`
 	// Damage is nil unless one of its databases is damaged.
@@ -116,7 +118,7 @@ type Runtime struct {
 	Truncated *Truncated `json:"truncated,omitempty"`
 	// Replaced is nil unless the database that it has open is no longer the one in Root.
 	Replaced *Replaced `json:"replaced,omitempty"`
-	// Beneath is nil unless a mount hides an earlier store at Root.
+	// Beneath is nil unless a mount hides an earlier store at Root, which has the missing sandbox image.
 	Beneath *Beneath `json:"beneath,omitempty"`
 	// Lost are the containers that run, and that it does not list.
 	Lost []LostContainer `json:"lost,omitempty"`

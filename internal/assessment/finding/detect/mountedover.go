@@ -13,11 +13,12 @@ import (
 // MountedOver is a mount that hides containerd's earlier data, while the sandbox image is missing.
 const MountedOver finding.Kind = "mounted-over"
 
-// An earlier store beneath a mount is common, and harmless as long as pods start.
+// An earlier store beneath a mount is common. It may take the place of the present one only if no container runs from that.
 func mountedOver(facts Facts) []finding.Finding {
 	runtime := facts.Health.Runtime
 	waits := facts.Health.waitingFor(podstart.SandboxImage)
-	if runtime.Beneath == nil || len(waits) == 0 {
+	isInUse := !facts.Health.LastStart.IsZero()
+	if runtime.Beneath == nil || len(waits) == 0 || isInUse {
 		return nil
 	}
 	f := stop("MOUNTED OVER", "the sandbox image is missing, and containerd's earlier data lies beneath the mount on "+termtext.Name(runtime.Beneath.Mountpoint))
@@ -32,8 +33,8 @@ func mountedOver(facts Facts) []finding.Finding {
 	}, " && ")
 	f.Steps = []finding.Step{{
 		Command: runtime.stopCommand() + " && unshare -m sh -c " + shell.Quote(script) + " && systemctl start " + runtime.units(),
-		Risk:    finding.Safe,
-		Text:    "copies the hidden data to the new disk, and keeps what is there now in " + aside,
+		Risk:    finding.Lossy,
+		Text:    "copies the hidden data to the new disk. The images that are there now are put aside, in " + aside,
 	}}
 	return []finding.Finding{f}
 }

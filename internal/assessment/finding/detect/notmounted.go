@@ -1,7 +1,10 @@
 package detect
 
 import (
+	"slices"
+
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
+	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
 )
@@ -15,9 +18,10 @@ func notMounted(facts Facts) (found []finding.Finding) {
 		what := "the disk that /etc/fstab has for " + termtext.Name(mountpoint) + " is not mounted"
 		f := finding.Finding{Severity: finding.Warning, Label: "BROKEN", State: "NOT MOUNTED", Summary: what + ": its files go to the disk below"}
 		f.Headline = "No disk is short, but one is not mounted."
-		if symptoms := health.symptoms(); len(symptoms) > 0 {
+		isDown := health.Runtime.Down != "" || health.Kubelet.Down != ""
+		if isDown || slices.ContainsFunc(health.failing(), podstart.Wait.AtSandbox) {
 			f = stop("NOT MOUNTED", what)
-			f.Evidence = symptoms
+			f.Evidence = health.symptoms()
 		}
 		step := finding.Step{
 			Command: "mount " + shell.Quote(mountpoint) + " && systemctl reboot", Risk: finding.Disruptive,
@@ -25,8 +29,7 @@ func notMounted(facts Facts) (found []finding.Finding) {
 		}
 		if health.Runtime.Down != "" {
 			step.Command = "mount " + shell.Quote(mountpoint) + " && systemctl restart " + health.Runtime.units()
-			step.Risk = finding.Safe
-			step.Text = "if that fails, attach the disk, or take it out of /etc/fstab"
+			step.Text = "if containers still run, reboot instead of the restart. If the mount fails, attach the disk, or take it out of /etc/fstab"
 		}
 		f.Steps = []finding.Step{step}
 		found = append(found, f)

@@ -22,6 +22,9 @@ const PodsWait finding.Kind = "pods-wait"
 // longWait is after how long a pod without an error is named. The kubelet gives up a call to the runtime after the same time.
 const longWait = 2 * time.Minute
 
+// justNow is how recent a container's start must be to show that the node still starts pods. The kubelet tries again within that time.
+const justNow = 15 * time.Second
+
 // podsFail is the symptom itself, so an error that cleave has never seen still ends up here.
 func podsFail(facts Facts) (found []finding.Finding) {
 	for _, group := range []struct {
@@ -38,33 +41,47 @@ func podsFail(facts Facts) (found []finding.Finding) {
 		if len(waits) == 0 {
 			continue
 		}
+		if atSandbox := slices.DeleteFunc(slices.Clone(waits), func(w podstart.Wait) bool { return !w.AtSandbox() }); len(atSandbox) > 0 {
+			waits = atSandbox
+		}
 		newest := waits[0]
-		f := finding.Finding{Severity: finding.Critical, Label: "STOP", State: "PODS FAIL", Summary: cantStart(waits) + group.why}
+		f := finding.Finding{Severity: facts.severityOf(newest), Label: "STOP", State: "PODS FAIL", Summary: cantStart(waits) + group.why}
 		f.Evidence = said(termtext.Name(newest.Pod), newest.Error)
 		f.Steps = facts.stepsFor(newest)
 		if group.cause == podstart.Network {
 			f.Summary += ": " + f.Evidence[0]
 			f.Evidence = nil
 		}
-		othersStart := facts.Health.LastStart.After(newest.Since.Add(longWait))
-		isStorage := group.cause != podstart.Unknown && group.cause != podstart.Network
-		switch {
-		case othersStart && !isStorage:
-			f = notFirst(f, finding.Warning, waits)
-		case othersStart, len(facts.Disks.Short()) > 0:
-			f = notFirst(f, finding.Error, waits)
+		if f.Severity != finding.Critical {
+			f = notFirst(f, f.Severity, waits)
 		}
 		found = append(found, f)
 	}
 	return found
 }
 
+// severityOf goes by how likely it is that the next pod fails too. A pod that has got its sandbox has shown that most of the
+// node works.
+func (f Facts) severityOf(wait podstart.Wait) finding.Severity {
+	othersStart := f.Health.LastStart.After(wait.Since.Add(longWait))
+	isStartingPods := f.Health.LastStart.After(wait.Since) && f.Now.Sub(f.Health.LastStart) < justNow
+	isStorage := wait.Cause() == podstart.Storage || wait.Cause() == podstart.Store
+	switch {
+	case wait.AtSandbox() && !othersStart && !isStartingPods && len(f.Disks.Short()) == 0:
+		return finding.Critical
+	case wait.AtSandbox(), isStorage, !othersStart:
+		return finding.Error
+	}
+	return finding.Warning
+}
+
 // notFirst makes a finding about some pods one that follows those about disks.
 func notFirst(f finding.Finding, severity finding.Severity, waits []podstart.Wait) finding.Finding {
 	f.Severity = severity
 	f.Label = "FAILED"
-	f.Headline = "No disk is short, but " + cantStart(waits) + "."
+	f.Headline = "Not every pod can start, though no disk is short."
 	if severity == finding.Warning {
+		f.Headline = "No disk is short, but " + cantStart(waits) + "."
 		f.State = ""
 		f.Steps = nil
 	}
@@ -111,8 +128,8 @@ func (f Facts) stepsFor(wait podstart.Wait) (steps []finding.Step) {
 	steps = append(steps, finding.Step{
 		Command: "kubectl describe pod " + shell.Quote(name) + " -n " + shell.Quote(namespace), Risk: finding.Ask, Text: "shows all of its errors",
 	})
-	mayBeOneImage := cause == podstart.Image || cause == podstart.Store && !strings.Contains(wait.Error, "sandbox")
-	if mayBeOneImage && wait.Image != "" {
+	mayBeOneImage := cause == podstart.Image || cause == podstart.Store
+	if mayBeOneImage && !wait.AtSandbox() && wait.Image != "" {
 		steps = append(steps, finding.Step{
 			Command: "crictl rmi " + shell.Quote(wait.Image), Risk: finding.Lossy,
 			Text: "has the image pulled anew: check first that its registry has it. Delete its pods too, since their containers keep its layers",

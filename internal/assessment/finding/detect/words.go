@@ -134,17 +134,21 @@ func (h Health) repairSteps(d DiskFault) []finding.Step {
 
 // resetStore is the last resort for a store that containerd can't use. The reboot ends the containers that it would not know.
 func (r Runtime) resetStore(now time.Time) finding.Step {
-	aside := path.Join(r.Root, "damaged-"+now.UTC().Format("20060102-1504"))
-	moved := shell.Quote(r.Root) + "/io.containerd.*"
-	what := "containerd's data"
-	if r.Split { // its directories are mounts, and the next start drops what the database does not list
-		moved = shell.Quote(r.Root) + "/io.containerd.metadata.v1.bolt/meta.db"
-		what = "containerd's database"
+	aside := "damaged-" + now.UTC().Format("20060102-1504")
+	directory := shell.Quote(path.Join(r.Root, aside))
+	move := "mkdir " + directory + " && mv " + shell.Quote(r.Root) + "/io.containerd.* " + directory
+	if len(r.Records) > 0 {
+		var quoted []string
+		for _, record := range r.Records {
+			quoted = append(quoted, shell.Quote(record))
+		}
+		move = "for f in " + strings.Join(quoted, " ") + `; do mv "$f" "$f.` + aside + `"; done`
 	}
 	return finding.Step{
-		Command: r.stopCommand() + " && mkdir " + shell.Quote(aside) + " && mv " + moved + " " + shell.Quote(aside) + " && systemctl reboot",
+		Command: r.stopCommand() + " && " + move + " && systemctl reboot",
 		Risk:    finding.Disruptive,
-		Text:    "puts " + what + " aside: containers start anew and images are pulled again; volumes stay. Delete that directory once pods run",
+		Text: "puts containerd's data aside, also that of other tools: containers start anew and images are pulled again; volumes stay. " +
+			"Import again the images that no registry has, such as a preloaded sandbox image",
 	}
 }
 
