@@ -27,7 +27,7 @@ const (
 
 	soakImageRoot, soakContainerRoot = secondDisk + "/images", "/var/lib/layers"
 	// soakConfig has leftovers, because a containerd that is killed leaves its pull behind.
-	soakConfig = "version: 1\nreclaim: {enabled: true, evict: true, leftovers: true}\n" +
+	soakConfig = "version: 1\nreclaim: {enabled: true, evict: true, leftovers: true}\nkube: {storageCondition: true}\n" +
 		"snapshotter: {imageRoot: " + soakImageRoot + ", containerRoot: " + soakContainerRoot + "}\n"
 	// soakKubelet leaves room for 120 images between the thresholds for images and for evictions:
 	// cleave deletes none for two minutes after a kill, and only a fill may excuse an eviction.
@@ -124,6 +124,7 @@ func (s *soak) run(pods int) {
 		s.startJob(i)
 		if f, ok := schedule[i]; ok {
 			s.inflict(f, i)
+			s.checkNothingIsBroken()
 		}
 		if (i+1)%100 == 0 {
 			s.note("%d pods, image disk at %s, ended: %s", i+1, s.sh("df --output=pcent "+secondDisk+" | tail -1"), s.ended())
@@ -136,6 +137,7 @@ func (s *soak) run(pods int) {
 	s.checkFigures()
 	s.checkSurvivors("at the end")
 	s.checkLeftovers()
+	s.checkConditionStayedFalse()
 }
 
 // rest lets the node come to rest. Within two minutes the kubelet removes dead sandboxes, Go

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -159,4 +161,26 @@ func (s *soak) checkLeftovers() {
 	const units = snapshotterUnit + ".socket " + snapshotterUnit
 	s.note("snapshotter check: %s", s.sh("systemctl stop "+units+"; cleave snapshotter check"))
 	s.sh("systemctl start " + units)
+}
+
+// checkNothingIsBroken: kills and full disks break no storage.
+func (s *soak) checkNothingIsBroken() {
+	var status struct{ Findings []printedFinding }
+	s.ask("status", &status)
+	for _, f := range status.Findings {
+		if f.Broken {
+			s.t.Errorf("storage is called broken: %s", f.Summary)
+		}
+	}
+}
+
+// checkConditionStayedFalse goes by cleave's log, which has each change of the node's condition.
+func (s *soak) checkConditionStayedFalse() {
+	isFalse := func(c corev1.NodeCondition) bool { return c.Type == storageBroken && c.Status == corev1.ConditionFalse }
+	if conditions := s.history.node(s.Name).Status.Conditions; !slices.ContainsFunc(conditions, isFalse) {
+		s.t.Errorf("%s is not false: %v", storageBroken, conditions)
+	}
+	if changes := s.sh("journalctl -u " + serveUnit + " -o cat | grep -F " + string(storageBroken) + " | grep -F 'has changed' || true"); changes != "" {
+		s.t.Errorf("%s has changed:\n%s", storageBroken, changes)
+	}
 }

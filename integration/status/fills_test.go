@@ -289,6 +289,9 @@ func (f *filling) play(kind fill) (o outcome, fault error) {
 	}
 	doneAt := time.Now()
 	s, fault := f.until(t, findLimit, func(s view.Status) error {
+		if broken := s.Detect(time.Now()).Broken(); len(broken) > 0 {
+			t.Fatalf("a full disk is called broken: %+v", broken)
+		}
 		who, short := whoOn(s, device)
 		i := slices.IndexFunc(s.Filesystems, func(f view.FilesystemStatus) bool { return f.Device == before.Device })
 		if !short && (i < 0 || s.Filesystems[i].MeasuredAt.After(doneAt) || time.Since(doneAt) > 5*time.Second) {
