@@ -146,11 +146,11 @@ func (s *Store) usedLayers(ctx context.Context, before time.Time) ([]usedLayer, 
 		if top == "" || seen[[2]string{name, top}] {
 			continue
 		}
-		seen[[2]string{name, top}] = true
 		mounts, err := snapshotsapi.NewSnapshotsClient(s.conn).Mounts(s.in(ctx), &snapshotsapi.MountsRequest{Snapshotter: name, Key: c.SnapshotKey})
 		if err != nil {
 			continue // it was removed, or its snapshotter does not let it be used now
 		}
+		seen[[2]string{name, top}] = true
 		lowers := lowersOf(mounts.GetMounts())
 		for chainID := top; chainID != "" && len(lowers) > 0; chainID, lowers = snapshots[name][chainID].Parent, lowers[1:] {
 			l := usedLayer{chainID: chainID, folder: lowers[0], image: c.Image}

@@ -267,6 +267,9 @@ func (n *brokenNode) repair(w way, answer nodeAnswer, r *wayResult) {
 	}
 }
 
+// minute matches the time in the name of a directory, by which two answers may differ.
+var minute = regexp.MustCompile(`\d{8}-\d{4}`)
+
 // newCommands returns the commands for the node in the gravest finding, without those that have been run.
 func (n *brokenNode) newCommands(answer nodeAnswer) (commands []string) {
 	if len(answer.findings) == 0 {
@@ -277,7 +280,7 @@ func (n *brokenNode) newCommands(answer nodeAnswer) (commands []string) {
 		if step.Command == "" || changesNothingHere.MatchString(step.Command) || slices.Contains(n.followed, step.Command) {
 			continue
 		}
-		if !strings.Contains(answer.text, step.Command) {
+		if !strings.Contains(minute.ReplaceAllString(answer.text, ""), minute.ReplaceAllString(step.Command, "")) {
 			n.t.Errorf("the JSON has the command %q, which is not printed", step.Command)
 		}
 		commands = append(commands, step.Command)

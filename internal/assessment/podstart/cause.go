@@ -50,7 +50,7 @@ var (
 	names = regexp.MustCompile(`"[^"]*"`)
 	// ofSandbox includes the errors of a container whose sandbox has died.
 	ofSandbox = regexp.MustCompile(`(?i)(create|start|generate|reserve|get) (pod )?sandbox|sandbox (image|container)|pod data directories|log directory|` +
-		`network is not ready|cgroups exist|namespace path: lstat|^mkdir /`)
+		`network is not ready|cgroups exist|namespace path: lstat|shim task: ttrpc: closed|^mkdir /`)
 	ofVolume = regexp.MustCompile(`^(MountVolume|MapVolume|AttachVolume|Unable to attach or mount)`)
 )
 

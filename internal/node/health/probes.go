@@ -26,12 +26,17 @@ type silenceError struct{ since time.Time }
 func (e silenceError) Error() string { return "no answer since " + e.since.Format(time.RFC3339) }
 
 // probe returns the answer to the question with a name, or a [silenceError].
-func probe[T any](ctx context.Context, p *probes, name string, question func() (T, error)) (none T, _ error) {
+func probe[T any](ctx context.Context, p *probes, name string, question func() (T, error)) (T, error) {
+	return probeWithin(ctx, probeLimit, p, name, question)
+}
+
+// probeWithin is [probe] with a time limit of its own.
+func probeWithin[T any](ctx context.Context, limit time.Duration, p *probes, name string, question func() (T, error)) (none T, _ error) {
 	asked, isNew := p.begin(name)
 	if !isNew {
 		return none, silenceError{asked}
 	}
-	limited, cancel := context.WithTimeout(ctx, probeLimit)
+	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	answer, err := wait.Call(limited, func() (_ T, err error) {
 		defer p.end(name)

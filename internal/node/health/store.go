@@ -10,14 +10,12 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
-	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
 )
@@ -121,35 +119,6 @@ func lockHolder(path string, mounts fsstats.MountTable) int {
 		}
 	}
 	return 0
-}
-
-// truncationRest is for how long a routine check keeps the result of a comparison of layers.
-const truncationRest = 10 * time.Minute
-
-// truncatedLayers returns nil unless a pod fails in a way that truncated files can cause.
-func (k *check) truncatedLayers(ctx context.Context) *detect.Truncated {
-	if !k.runtime.answers || !k.anyPodFails(podstart.Image, podstart.Unknown) {
-		return nil
-	}
-	if k.depth == Thorough || time.Since(k.comparedAt) > truncationRest {
-		k.truncated = k.compareLayers(ctx)
-		k.comparedAt = time.Now()
-	}
-	return k.truncated
-}
-
-// compareLayers compares as many layers with their images as it can in the time of a probe.
-func (k *check) compareLayers(ctx context.Context) *detect.Truncated {
-	store := snapshot.NewStore(k.conn, k.cfg.Runtime.Namespace)
-	found, err := probe(ctx, &k.probes, "layers", func() (snapshot.Truncated, error) {
-		ctx, cancel := context.WithTimeout(ctx, probeLimit*3/4)
-		defer cancel()
-		return store.FindTruncated(ctx, time.Now())
-	})
-	if err != nil || len(found.Files) == 0 {
-		return nil
-	}
-	return &detect.Truncated{Files: len(found.Files), First: found.Files[0], Images: found.Images}
 }
 
 // replacedDatabase compares the file that containerd has open with the one at its path.
