@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,6 +19,8 @@ func TestBroken(t *testing.T) {
 	worker := r.boot(t, kubeadm.NodeOptions{Name: "worker", RootMkfsArgs: []string{"-e", "remount-ro"}})
 	r.add(t, controlPlane, worker)
 	r.helm(t, "install", "1.0.0", "proxy=false,storageCondition=true")
+	// The lab has no routes to other nodes' pods.
+	controlPlane.sh(t, fmt.Sprintf("ip route add 10.244.%s.0/24 via %s", worker.Address[strings.LastIndexByte(worker.Address, '.')+1:], worker.Address))
 	// The chart's interval for scrapes, and Prometheus's default one for rules.
 	p := startPrometheus(t, controlPlane, 30*time.Second, time.Minute)
 	p.finds(t, 3*time.Minute, `cleave_storage_broken{instance="worker"} == 0`)
