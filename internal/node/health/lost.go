@@ -33,19 +33,42 @@ func (k *check) findLostContainers(ctx context.Context) {
 	if len(r.elders) == 0 {
 		return
 	}
-	names, err := k.listedNames(ctx)
+	listed, err := k.listContainers(ctx)
 	if err != nil {
 		return
 	}
-	maps.DeleteFunc(r.elders, func(id string, pid int) bool {
-		_, isListed := names[id]
-		return isListed || containerOf(pid) != id
-	})
 	for _, id := range slices.Sorted(maps.Keys(r.elders)) {
-		name := k.nameInBundle(id)
-		isReplaced := name != "" && slices.Contains(slices.Collect(maps.Values(names)), name)
-		k.found.Runtime.Lost = append(k.found.Runtime.Lost, detect.LostContainer{ID: id, PID: r.elders[id], Name: name, Replaced: isReplaced})
+		own, isListed := listed[id]
+		if !isListed {
+			own.name = k.nameInBundle(id)
+		}
+		isReplaced := hasSuccessor(own, listed)
+		if containerOf(r.elders[id]) != id || isListed && !isReplaced {
+			delete(r.elders, id)
+			continue
+		}
+		lost := detect.LostContainer{ID: id, PID: r.elders[id], Name: own.name, Replaced: isReplaced, Listed: isListed}
+		k.found.Runtime.Lost = append(k.found.Runtime.Lost, lost)
 	}
+}
+
+// listedContainer is a sandbox or a container that the CRI lists.
+type listedContainer struct {
+	// name is as in [detect.LostContainer]; empty if it has ended.
+	name string
+	// sandbox is empty for a sandbox.
+	sandbox   string
+	createdAt int64
+}
+
+// hasSuccessor reports whether a newer container of the same name runs. A pod's name may be reused, so one that is still
+// listed counts only in the same sandbox.
+func hasSuccessor(c listedContainer, listed map[string]listedContainer) bool {
+	isListed := c.createdAt != 0
+	return c.name != "" && slices.ContainsFunc(slices.Collect(maps.Values(listed)), func(other listedContainer) bool {
+		isInSamePod := !isListed || c.sandbox != "" && other.sandbox == c.sandbox
+		return other.name == c.name && other.createdAt > c.createdAt && isInSamePod
+	})
 }
 
 // podCgroup matches the cgroup of a pod's container with either driver, and its ID.
@@ -97,8 +120,8 @@ func (k *check) bundles() string {
 	return filepath.Join(k.runtime.state, inventory.TaskFolder, k.cfg.Runtime.Namespace)
 }
 
-// listedNames returns the IDs of all sandboxes and containers, each with its name as in [detect.LostContainer] unless it has ended.
-func (k *check) listedNames(ctx context.Context) (map[string]string, error) {
+// listContainers returns all sandboxes and containers by their IDs.
+func (k *check) listContainers(ctx context.Context) (map[string]listedContainer, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
 	client := runtimeapi.NewRuntimeServiceClient(k.conn)
@@ -110,21 +133,23 @@ func (k *check) listedNames(ctx context.Context) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	names, pods := map[string]string{}, map[string]string{}
+	listed, pods := map[string]listedContainer{}, map[string]string{}
 	for _, s := range sandboxes.GetItems() {
 		pods[s.GetId()] = s.GetMetadata().GetNamespace() + "/" + s.GetMetadata().GetName()
-		names[s.GetId()] = ""
+		entry := listedContainer{createdAt: s.GetCreatedAt()}
 		if s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY {
-			names[s.GetId()] = pods[s.GetId()]
+			entry.name = pods[s.GetId()]
 		}
+		listed[s.GetId()] = entry
 	}
 	for _, c := range containers.GetContainers() {
-		names[c.GetId()] = ""
+		entry := listedContainer{sandbox: c.GetPodSandboxId(), createdAt: c.GetCreatedAt()}
 		if c.GetState() != runtimeapi.ContainerState_CONTAINER_EXITED {
-			names[c.GetId()] = pods[c.GetPodSandboxId()] + "/" + c.GetMetadata().GetName()
+			entry.name = pods[c.GetPodSandboxId()] + "/" + c.GetMetadata().GetName()
 		}
+		listed[c.GetId()] = entry
 	}
-	return names, nil
+	return listed, nil
 }
 
 // nameInBundle reads a container's name from its OCI specification (containerd, internal/cri/annotations).

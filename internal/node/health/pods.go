@@ -7,6 +7,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -168,6 +169,8 @@ func (k *check) currentError(uid string) (_ startError, ok bool) {
 var (
 	// volumeError matches the line for a volume that can't be set up (pkg/volume/util/nestedpendingoperations).
 	volumeError = regexp.MustCompile(`^E\d{4} [^\]]*nestedpendingoperations[^\]]*\] .* Error: (MountVolume\..* pod "([^"]+)" \(UID: "([\w-]+)"\).*)`)
+	// containerError matches the quoted error within that of a container's start. The pod's status has only that part.
+	containerError = regexp.MustCompile(`"StartContainer" for "[^"]*" with \w+: ("(?:[^"\\]|\\.)*")`)
 	// notOfStart matches the errors that come after a start, or that only repeat that the kubelet waits.
 	notOfStart = regexp.MustCompile(`CrashLoopBackOff|^back-off \S+ restarting|"Kill(Container|PodSandbox)"|^unmounted volumes=|context canceled$`)
 )
@@ -185,6 +188,10 @@ func startErrors(journal string, now time.Time) map[string]startError {
 		}
 		if !ok || notOfStart.MatchString(line.Message) {
 			continue
+		}
+		if match := containerError.FindStringSubmatch(line.Message); match != nil {
+			inner, _ := strconv.Unquote(match[1]) //nolint:errcheck // then the whole line stays
+			line.Message = cmp.Or(inner, line.Message)
 		}
 		e, hasNewer := all[line.UID]
 		if !hasNewer {

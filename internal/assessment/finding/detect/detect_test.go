@@ -133,6 +133,8 @@ func TestAll(t *testing.T) {
 		{"lost containers on a full disk", []change{lost, available(0)}, []string{"lost-containers critical", "short error"}, "systemctl stop kubelet"},
 		{"lost containers that run twice", []change{lost, func(f *detect.Facts) { f.Health.Runtime.Lost[0].Replaced = true }},
 			[]string{"lost-containers critical"}, "tasks delete --force abc"},
+		{"lost containers that were found again too late", []change{lost, func(f *detect.Facts) { f.Health.Runtime.Lost[0].Listed = true }},
+			[]string{"lost-containers critical"}, "crictl stop abc"},
 		{"an error that nobody has seen yet", []change{podFails("Failed to create sandbox: the flux capacitor is empty")}, []string{"pods-fail critical"}, "kubectl describe pod web -n shop"},
 		{"that error, while other pods start", []change{podFails("Failed to create sandbox: the flux capacitor is empty"), othersStart}, []string{"pods-fail error"}, ""},
 		{"that error, just after another pod's start", []change{podFails("Failed to create sandbox: EOF"), func(f *detect.Facts) {

@@ -161,4 +161,6 @@ type LostContainer struct {
 	Name string `json:"name,omitempty"`
 	// Replaced says that the runtime has made another container of that name since.
 	Replaced bool `json:"replaced,omitempty"`
+	// Listed says that the runtime has found it again, but only after it was replaced.
+	Listed bool `json:"listed,omitempty"`
 }

@@ -2,6 +2,7 @@ package detect
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -14,11 +15,12 @@ const LostContainers finding.Kind = "lost-containers"
 
 func lostContainers(facts Facts) []finding.Finding {
 	runtime := facts.Health.Runtime
-	if len(runtime.Lost) == 0 {
-		return nil
+	lost := slices.DeleteFunc(slices.Clone(runtime.Lost), func(c LostContainer) bool { return c.Listed })
+	if len(lost) == 0 {
+		return foundAgain(runtime.Lost)
 	}
 	var names, doubles []string
-	for _, c := range runtime.Lost {
+	for _, c := range lost {
 		names = append(names, termtext.Name(cmp.Or(c.Name, c.ID)))
 		if c.Replaced {
 			doubles = append(doubles, c.ID)
@@ -47,4 +49,21 @@ func lostContainers(facts Facts) []finding.Finding {
 		}}
 	}
 	return []finding.Finding{f}
+}
+
+// foundAgain is for containers that containerd lists again beside their successors. The kubelet looks only at the newer ones.
+func foundAgain(containers []LostContainer) []finding.Finding {
+	if len(containers) == 0 {
+		return nil
+	}
+	var names, ids []string
+	for _, c := range containers {
+		names = append(names, termtext.Name(c.Name))
+		ids = append(ids, c.ID)
+	}
+	return []finding.Finding{{
+		Severity: finding.Critical, Label: "BROKEN", State: "LOST CONTAINERS",
+		Summary: "containers that containerd had lost for a while run twice: " + firstFew(names),
+		Steps:   []finding.Step{{Command: "crictl stop " + strings.Join(ids, " "), Risk: finding.Disruptive, Text: "ends the older copies; the kubelet then deletes their files"}},
+	}}
 }
