@@ -136,7 +136,7 @@ printf '[plugins."io.containerd.cri.v1.images"]\n  snapshotter = "native"\n' >>/
 	n.leave(disk, 20)
 	verdict := n.await("cleave", "snapshotter native stores a full copy")
 	n.lacks(verdict, "cleave install")
-	n.follow(verdict, "systemctl stop kubelet")
+	n.follow(verdict, "! ctr")
 	n.runPods(7)
 	n.await("ls "+disk+"/containerd/io.containerd.snapshotter.v1.native/snapshots | wc -l", `^0\b`)
 	n.lacks(n.await("cleave", "No disk is short"), "full copy")

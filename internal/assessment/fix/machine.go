@@ -77,5 +77,8 @@ func withoutPods(commands ...string) string {
 	return strings.Join(all, " && ") + "; systemctl start containerd kubelet"
 }
 
+// roomToStopPods is what containerd's disk must have available for a command of [withoutPods].
+const roomToStopPods = 4 << 20
+
 // drainFirst is the warning for a command of [withoutPods].
 const drainFirst = "Drain the node first: this restarts all of its pods"

@@ -49,6 +49,7 @@ func TestForStore(t *testing.T) {
 		{name: "overlayfs on a disk", want: nothing},
 		{name: "in memory", cause: inMemory, want: `move it to /dev/sda1.*'2s\|root \*=\.\*\|root = "/var/lib/containerd"\|'`, hasCommand: true},
 		{name: "a tmpfs without images", cause: inMemory, more: func(_ *Machine, f *Filesystem) { f.HasImages = false }, want: nothing},
+		{name: "no room to stop pods", cause: inMemory, more: func(_ *Machine, f *Filesystem) { f.AvailableBytes = 0 }, want: "needs room"},
 		{name: "no disk has room", cause: inMemory, more: func(m *Machine, _ *Filesystem) { m.NewRoot = nil }, want: "in memory"},
 		{name: "a flag sets the root", cause: inMemory, more: func(m *Machine, _ *Filesystem) { m.Config.Root = "/other" }, want: "set the root to"},
 		{name: "a read-only host in memory", cause: inMemory, more: func(m *Machine, _ *Filesystem) { m.Config = nil }, want: "set the root to"},
@@ -65,7 +66,7 @@ func TestForStore(t *testing.T) {
 				Snapshotter: "overlayfs", Root: "/run/store", NewRoot: &NewRoot{Path: "/var/lib/containerd", Source: "/dev/sda1"},
 				Config: &ContainerdConfig{Path: "/etc/containerd/config.toml", Root: "/run/store", RootLine: 2},
 			}
-			f := Filesystem{Filesystem: fsstats.Filesystem{Type: "ext4"}, HasImages: true, LayerShare: 0.8}
+			f := Filesystem{Filesystem: fsstats.Filesystem{Type: "ext4", AvailableBytes: 1 << 30}, HasImages: true, LayerShare: 0.8}
 			for _, change := range []func(*Machine, *Filesystem){tc.cause, tc.more} {
 				if change != nil {
 					change(&m, &f)

@@ -63,6 +63,9 @@ func (m Machine) leaveMemory(f Filesystem) []finding.Step {
 	if m.Config == nil || m.Config.Root != m.Root {
 		return []finding.Step{Lasting(device, "", advice+". Drain the node, set the root to "+m.NewRoot.Path+", and reboot")}
 	}
+	if f.AvailableBytes < roomToStopPods {
+		return []finding.Step{Lasting(device, "", advice+". containerd needs room to stop its pods: make some, and ask again for the command")}
+	}
 	edit := fmt.Sprintf(`1i root = "%s"`, m.NewRoot.Path)
 	if m.Config.RootLine > 0 {
 		edit = fmt.Sprintf(`%ds|root *=.*|root = "%s"|`, m.Config.RootLine, m.NewRoot.Path)

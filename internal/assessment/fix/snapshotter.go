@@ -32,6 +32,11 @@ func (m Machine) stopCopying(f Filesystem) []finding.Step {
 	if m.Config == nil || m.Config.DiscardsDownloads || !slices.Contains(m.Config.Snapshotters, m.Snapshotter) {
 		return []finding.Step{Lasting(device, "", cause+": drain the node, remove its pods and images, and set the snapshotter to overlayfs")}
 	}
+	if f.AvailableBytes < roomToStopPods {
+		return []finding.Step{Lasting(device, "", cause+". To switch to overlayfs containerd needs room: make some, and ask again for the command")}
+	}
+	// The copy is all that is left of an image whose download is gone, whichever setting has discarded it.
+	const hasAllDownloads = "! ctr -n k8s.io images check | grep -w incomplete"
 	// Without these labels containerd deletes the copies when it starts. It unpacks each image again from its download.
 	release := "ctr -n k8s.io content ls -q | xargs -I% ctr -n k8s.io content label % containerd.io/gc.ref.snapshot." + m.Snapshotter + "= >/dev/null"
 	command := withoutPods(
@@ -41,6 +46,6 @@ func (m Machine) stopCopying(f Filesystem) []finding.Step {
 	)
 	return []finding.Step{
 		Lasting(device, "", cause+". The next line switches to overlayfs, which shares them"),
-		Lasting(device, command, "deletes the copies, and keeps the images. "+drainFirst),
+		Lasting(device, hasAllDownloads+" && "+command, "deletes the copies, and keeps the images; if one lacks its download, it only lists that. "+drainFirst),
 	}
 }

@@ -51,7 +51,9 @@ var (
 	// ofSandbox includes the errors of a container whose sandbox has died.
 	ofSandbox = regexp.MustCompile(`(?i)(create|start|generate|reserve|get) (pod )?sandbox|sandbox (image|container)|pod data directories|log directory|` +
 		`network is not ready|cgroups exist|namespace path: lstat|shim task: ttrpc: closed|^mkdir /`)
-	ofVolume = regexp.MustCompile(`^(MountVolume|MapVolume|AttachVolume|Unable to attach or mount)`)
+	// ofMounting matches the errors of a node that can't mount even a tmpfs, which nearly each pod needs for its token.
+	ofMounting = regexp.MustCompile(`mount failed: exec: |-t tmpfs`)
+	ofVolume   = regexp.MustCompile(`^(MountVolume|MapVolume|AttachVolume|Unable to attach or mount)`)
 )
 
 // causes is searched from the top. The words of a row count only in its stage.
@@ -68,8 +70,9 @@ var causes = [...]struct {
 		`missing parent|/snapshots/\d+\S*: no such file`)},
 	{Image, anyStage, regexp.MustCompile(`(?i)exec format error|failed to extract layer|wrong diff id`)},
 	{SandboxImage, sandboxStage, regexp.MustCompile(`(?i)failed to get sandbox image|failed to pull`)},
+	{Specification, sandboxStage, regexp.MustCompile(`(?i)no runtime for|/proc/sys/|seccomp|apparmor|sethostname|FQDN|file name too long|bandwidth annotations|` +
+		`memory limit too low|memory cgroup|/sys/fs/cgroup/memory/|user ?namespace|userns|idmap`)},
 	{Network, anyStage, regexp.MustCompile(`(?i)network is not ready|setup network for sandbox|resolv\.conf|dial (tcp|udp)|tls: |TLS handshake|x509: |too many requests|status.*: 5\d\d`)},
-	{Specification, sandboxStage, regexp.MustCompile(`(?i)no runtime for|/proc/sys/|seccomp|apparmor|sethostname|memory limit too low|memory cgroup|/sys/fs/cgroup/memory/`)},
 	{Specification, containerStage, regexp.MustCompile(`(?i)failed to resolve (reference|image)|pull access denied|unauthorized|no match for platform|invalid reference format|` +
 		`pull policy of never|^back-off pulling image ""$|(secret|configmap)s? "" not (found|registered)|couldn't find key|missing value for|runAsNonRoot|` +
 		`executable file not found|exec: "": |error mounting|not a directory|PostStartHook|no (users|groups) found|no command specified|seccomp|apparmor|memory limit too low`)},
@@ -81,6 +84,8 @@ func (w Wait) withoutNames() string { return names.ReplaceAllString(w.Error, `""
 
 func (w Wait) stage() stage {
 	switch text := w.withoutNames(); {
+	case ofMounting.MatchString(text):
+		return sandboxStage
 	case ofVolume.MatchString(text):
 		return volumeStage
 	case ofSandbox.MatchString(text):

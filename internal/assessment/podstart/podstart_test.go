@@ -13,8 +13,10 @@ import (
 func TestCause(t *testing.T) {
 	t.Parallel()
 	for message, want := range map[string]podstart.Cause{
-		"":                  podstart.NoError,
-		"something new":     podstart.Unknown,
+		"":              podstart.NoError,
+		"something new": podstart.Unknown,
+		`MountVolume.SetUp failed for volume "v": mount failed: exec: "mount": executable file not found`: podstart.Unknown,
+		`Failed to create log directory for pod "w": mkdir /var/log/pods/w: file name too long`:           podstart.Specification,
 		"pull QPS exceeded": podstart.NoError,
 		`MountVolume.SetUp failed for volume "v": secret "web-tls" not found`:                                         podstart.Specification,
 		`MountVolume.SetUp failed for volume "v": driver name d not found`:                                            podstart.Specification,

@@ -42,6 +42,8 @@ type Checker struct {
 	runtime  runtimeProcess
 	stalls   map[fsstats.Device]stall
 	suspects suspects
+	// lastStart is [detect.Health.LastStart]. It outlasts its container.
+	lastStart time.Time
 	// truncated is the result of the last comparison of layers with their images.
 	truncated  *detect.Truncated
 	comparedAt time.Time

@@ -47,7 +47,13 @@ func (k *check) searchLog(name string, search func() string) string {
 // journal returns the end of systemd's journal for this boot, the newest line first. Each line begins with its time in seconds.
 // It does not use --boot: where the node is a container, a unit with a /proc of its own sees the ID of the machine's boot.
 func (k *check) journal(ctx context.Context, match string) string {
-	text, _ := probe(ctx, &k.probes, "journal "+match, func() (string, error) { //nolint:errcheck // then it says nothing
+	text, _ := k.journalSince(ctx, match, bootTime())
+	return text
+}
+
+// journalSince is [check.journal] back to a time. hasLines says that the journal has lines that match, of whatever age.
+func (k *check) journalSince(ctx context.Context, match string, since time.Time) (text string, hasLines bool) {
+	text, err := probe(ctx, &k.probes, "journal "+match, func() (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, logLimit)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "journalctl", "--quiet", "--all", "--reverse", "--no-hostname", "--output=short-unix", "--lines=3000", match)
@@ -59,12 +65,14 @@ func (k *check) journal(ctx context.Context, match string) string {
 		if err != nil {
 			return "", err
 		}
-		text := linesSince(io.LimitReader(out, logBytes), bootTime())
+		lines := bufio.NewReader(io.LimitReader(out, logBytes))
+		_, empty := lines.Peek(1)
+		text := linesSince(lines, since)
 		cancel()
 		_ = cmd.Wait() //nolint:errcheck // what it has printed counts
-		return text, nil
+		return text, empty
 	})
-	return text
+	return text, err == nil
 }
 
 // linesSince reads a journal up to its first line from before a time.

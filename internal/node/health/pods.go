@@ -27,6 +27,8 @@ type suspects struct {
 	readAt time.Time
 	// hasLog says that this reading has found lines of the kubelet.
 	hasLog bool
+	// apiServerError is [detect.Health.APIServerError] by this reading.
+	apiServerError string
 }
 
 // startError is the newest error of the kubelet about a pod.
@@ -40,10 +42,15 @@ type startError struct {
 // volumes are only in the kubelet's log, which also serves where the pods are unknown.
 func (k *check) findWaitingPods(ctx context.Context) {
 	for _, c := range k.state.Workloads.Containers {
-		if c.Running && c.CreatedAt.After(k.found.LastStart) {
-			k.found.LastStart = c.CreatedAt
+		if !c.Running {
+			continue
+		}
+		k.found.Running++
+		if c.CreatedAt.After(k.lastStart) {
+			k.lastStart = c.CreatedAt
 		}
 	}
+	k.found.LastStart = k.lastStart
 	if k.kubelet == nil {
 		return
 	}
@@ -53,14 +60,13 @@ func (k *check) findWaitingPods(ctx context.Context) {
 		return s.Name == kube.SourceAPIServer && s.AsOf != nil && s.Problem == ""
 	})
 	if k.needsLog(known, isListed) {
-		log := k.journal(ctx, fmt.Sprint("_PID=", k.kubelet.PID))
+		log, hasLines := k.journalSince(ctx, fmt.Sprint("_PID=", k.kubelet.PID), time.Now().Add(-podstart.RetryWithin))
 		k.suspects.errors = startErrors(log, time.Now())
-		k.suspects.hasLog = log != ""
+		k.suspects.hasLog = hasLines
+		k.suspects.apiServerError = apiServerError(log, time.Now())
 		k.suspects.readAt = time.Now()
-		if !isListed {
-			k.found.APIServerError = apiServerError(log, time.Now())
-		}
 	}
+	k.found.APIServerError = k.suspects.apiServerError
 	if len(known) == 0 && !isListed {
 		k.found.Waiting = k.waitingByLog()
 		return
@@ -77,12 +83,16 @@ func (k *check) findWaitingPods(ctx context.Context) {
 func (k *check) needsLog(known []kube.Known, isListed bool) bool {
 	hasSuspect := k.updateSuspects()
 	switch {
-	case k.depth == Routine && time.Since(k.suspects.readAt) < logRest:
+	case k.depth == Thorough:
+		return true
+	case time.Since(k.suspects.readAt) < logRest:
 		return false
+	case k.suspects.apiServerError != "":
+		return true
 	case isListed:
 		return slices.ContainsFunc(known, func(p kube.Known) bool { return p.Pod.Wait != nil && p.Pod.Wait.Error == "" })
 	}
-	return k.depth == Thorough || hasSuspect
+	return hasSuspect
 }
 
 // updateSuspects reports whether a pod without a running container is new, or is known to fail.

@@ -15,7 +15,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/assessment/podstart"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
 )
@@ -27,7 +26,7 @@ func (k *check) checkStore(ctx context.Context) {
 	}
 	found := &k.found.Runtime
 	found.Replaced = k.replacedDatabase(ctx)
-	if found.Down != "" || k.splitSnapshotterIsDown() || k.anyPodFails(podstart.Storage, podstart.Store, podstart.Image, podstart.Unknown) {
+	if found.Down != "" || k.splitSnapshotterIsDown(ctx) || k.anyPodFails(podstart.Storage, podstart.Store, podstart.Image, podstart.Unknown) {
 		found.Damage = k.damagedDatabase(ctx)
 		found.Records, _ = probe(ctx, &k.probes, "records", k.findRecords()) //nolint:errcheck // the disk's own fault is reported
 	}
@@ -40,12 +39,14 @@ func (k *check) checkStore(ctx context.Context) {
 	}
 }
 
-func (k *check) splitSnapshotterIsDown() bool {
+// splitSnapshotterIsDown goes by the lock on its database, since systemd keeps its sockets open.
+func (k *check) splitSnapshotterIsDown(ctx context.Context) bool {
 	if !k.cfg.Snapshotter.Enabled() {
 		return false
 	}
-	alive, err := unixsock.Alive(k.cfg.Snapshotter.StatusEndpoint.Path())
-	return err == nil && !alive
+	path, mounts := k.cfg.Snapshotter.Database, k.mounts
+	pid, err := probe(ctx, &k.probes, "snapshotter's lock", func() (int, error) { return lockHolder(path, mounts), nil })
+	return err == nil && pid == 0
 }
 
 // findRecords returns the search for [detect.Runtime.Records]. A directory that is a mount point can't be moved.

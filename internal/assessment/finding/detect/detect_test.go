@@ -121,7 +121,7 @@ func TestAll(t *testing.T) {
 		{"a disk of fstab is missing, and pods run", []change{notMounted}, []string{"not-mounted warning"}, "reboot"},
 		{"a disk of fstab is missing, and containerd is down", []change{notMounted, runtimeDown}, []string{"not-mounted critical"}, "restart kubelet containerd"},
 		{"the sandbox image is beneath a mount", []change{noSandbox, beneath}, []string{"mounted-over critical"}, "cp -a"},
-		{"a store with running containers is not replaced", []change{noSandbox, beneath, othersStart}, []string{"sandbox-image critical"}, "import"},
+		{"a store with running containers is not replaced", []change{noSandbox, beneath, func(f *detect.Facts) { f.Health.Running = 1 }}, []string{"sandbox-image critical"}, "import"},
 		{"an old store beneath a mount is harmless", []change{beneath}, nil, ""},
 		{"the sandbox image is nowhere", []change{noSandbox}, []string{"sandbox-image critical"}, "import"},
 		{"a mount covers the open database", []change{func(f *detect.Facts) { f.Health.Runtime.Replaced = &detect.Replaced{Mountpoint: "/var/lib/containerd"} }},
@@ -141,8 +141,8 @@ func TestAll(t *testing.T) {
 			f.Health.Waiting[0].Since = now.Add(-20 * time.Second)
 			f.Health.LastStart = now.Add(-5 * time.Second)
 		}}, []string{"pods-fail error"}, ""},
-		{"a line in fstab is not blamed for a pod's own error", []change{notMounted, podFails("the flux capacitor is empty")},
-			[]string{"pods-fail error", "not-mounted warning"}, ""},
+		{"a line in fstab is not blamed for a pod's own error", []change{notMounted, podFails("Failed to create sandbox: the flux capacitor is empty")},
+			[]string{"pods-fail critical", "not-mounted warning"}, ""},
 		{"such an error of a pod that has its sandbox", []change{podFails("the flux capacitor is empty")}, []string{"pods-fail error"}, ""},
 		{"that pod, while other pods start", []change{podFails("the flux capacitor is empty"), othersStart}, []string{"pods-fail warning"}, ""},
 		{"the API server is out of reach", []change{func(f *detect.Facts) { f.Health.APIServerError = "refused" }}, []string{"cut-off critical"}, ""},

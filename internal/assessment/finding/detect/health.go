@@ -25,8 +25,10 @@ type Health struct {
 	APIServerError string `json:"apiServerError,omitempty"`
 	// Waiting are the pods that have not started.
 	Waiting []podstart.Wait `json:"waiting,omitempty"`
-	// LastStart is when the newest running container was created.
+	// LastStart is when the newest container that was seen running was created.
 	LastStart time.Time `json:"lastStart,omitzero"`
+	// Running is how many containers run now.
+	Running int `json:"running,omitempty"`
 }
 
 // DiskFault is what is wrong with a filesystem or its device.

@@ -17,7 +17,7 @@ const MountedOver finding.Kind = "mounted-over"
 func mountedOver(facts Facts) []finding.Finding {
 	runtime := facts.Health.Runtime
 	waits := facts.Health.waitingFor(podstart.SandboxImage)
-	isInUse := !facts.Health.LastStart.IsZero()
+	isInUse := facts.Health.Running > 0
 	if runtime.Beneath == nil || len(waits) == 0 || isInUse {
 		return nil
 	}

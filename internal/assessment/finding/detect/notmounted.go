@@ -19,7 +19,8 @@ func notMounted(facts Facts) (found []finding.Finding) {
 		f := finding.Finding{Severity: finding.Warning, Label: "BROKEN", State: "NOT MOUNTED", Summary: what + ": its files go to the disk below"}
 		f.Headline = "No disk is short, but one is not mounted."
 		isDown := health.Runtime.Down != "" || health.Kubelet.Down != ""
-		if isDown || slices.ContainsFunc(health.failing(), podstart.Wait.AtSandbox) {
+		lacksFiles := slices.ContainsFunc(health.waitingFor(podstart.Storage, podstart.Store, podstart.SandboxImage), podstart.Wait.AtSandbox)
+		if isDown || lacksFiles {
 			f = stop("NOT MOUNTED", what)
 			f.Evidence = health.symptoms()
 		}

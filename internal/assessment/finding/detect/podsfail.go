@@ -22,9 +22,6 @@ const PodsWait finding.Kind = "pods-wait"
 // longWait is after how long a pod without an error is named. The kubelet gives up a call to the runtime after the same time.
 const longWait = 2 * time.Minute
 
-// justNow is how recent a container's start must be to show that the node still starts pods. The kubelet tries again within that time.
-const justNow = 15 * time.Second
-
 // podsFail is the symptom itself, so an error that cleave has never seen still ends up here.
 func podsFail(facts Facts) (found []finding.Finding) {
 	for _, group := range []struct {
@@ -64,10 +61,10 @@ func podsFail(facts Facts) (found []finding.Finding) {
 // node works.
 func (f Facts) severityOf(wait podstart.Wait) finding.Severity {
 	othersStart := f.Health.LastStart.After(wait.Since.Add(longWait))
-	isStartingPods := f.Health.LastStart.After(wait.Since) && f.Now.Sub(f.Health.LastStart) < justNow
+	nothingHasStarted := !f.Health.LastStart.After(wait.Since)
 	isStorage := wait.Cause() == podstart.Storage || wait.Cause() == podstart.Store
 	switch {
-	case wait.AtSandbox() && !othersStart && !isStartingPods && len(f.Disks.Short()) == 0:
+	case wait.AtSandbox() && nothingHasStarted && len(f.Disks.Short()) == 0:
 		return finding.Critical
 	case wait.AtSandbox(), isStorage, !othersStart:
 		return finding.Error

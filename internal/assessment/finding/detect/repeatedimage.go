@@ -29,7 +29,7 @@ func repeatedImage(facts Facts) []finding.Finding {
 		return nil
 	}
 	first := images[0]
-	summary := fmt.Sprintf("the kubelet has deleted the image %s (%s to download) %d times in %s: each time it is pulled again, and is not in use",
+	summary := fmt.Sprintf("the kubelet has deleted the image %s (%s to download) %d times in %s: each time it is pulled again",
 		termtext.Name(cmp.Or(first.Name, first.ID)), termtext.Bytes(clamp.Uint64(first.Bytes)), first.Times, termtext.Roughly(first.Last.Sub(first.First).Seconds()))
 	if others := len(images) - 1; others > 0 {
 		summary += "; likewise " + termtext.Count(others, "other image")

@@ -137,7 +137,9 @@ func (r Runtime) resetStore(now time.Time) finding.Step {
 	aside := "damaged-" + now.UTC().Format("20060102-1504")
 	directory := shell.Quote(path.Join(r.Root, aside))
 	move := "mkdir " + directory + " && mv " + shell.Quote(r.Root) + "/io.containerd.* " + directory
+	what := "puts containerd's data aside"
 	if len(r.Records) > 0 {
+		what = "gives up containerd's data" // on the disks of cleave's install, the next start deletes the rest
 		var quoted []string
 		for _, record := range r.Records {
 			quoted = append(quoted, shell.Quote(record))
@@ -147,7 +149,7 @@ func (r Runtime) resetStore(now time.Time) finding.Step {
 	return finding.Step{
 		Command: r.stopCommand() + " && " + move + " && systemctl reboot",
 		Risk:    finding.Disruptive,
-		Text: "puts containerd's data aside, also that of other tools: containers start anew and images are pulled again; volumes stay. " +
+		Text: what + ", also that of other tools: containers start anew and images are pulled again; volumes stay. " +
 			"Import again the images that no registry has, such as a preloaded sandbox image",
 	}
 }
