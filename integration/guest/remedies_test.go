@@ -90,7 +90,8 @@ func (n remedyNode) follow(verdict, words string) {
 	if line == nil {
 		n.t.Fatalf("FIX has no %s", words)
 	}
-	_, err := n.m.Run(n.t.Context(), "sh", "-c", line[1])
+	out, err := n.m.Run(n.t.Context(), "sh", "-c", "exec 2>&1; "+line[1])
+	n.t.Logf("%s\n%s", line[1], out)
 	check(n.t, err)
 }
 
@@ -136,6 +137,12 @@ printf '[plugins."io.containerd.cri.v1.images"]\n  snapshotter = "native"\n' >>/
 	n.leave(disk, 20)
 	verdict := n.await("cleave", "snapshotter native stores a full copy")
 	n.lacks(verdict, "cleave install")
+	const other = "docker.io/library/busybox:1"
+	id := strings.TrimSpace(n.sh("crictl inspecti -o go-template --template {{.status.id}} " + other + " 2>/dev/null"))
+	n.sh("ctr -n k8s.io content rm " + id)
+	n.follow(verdict, "! ctr")
+	n.sh("grep native /etc/containerd/config.toml") // an image lacks a download, so nothing was done
+	n.sh("ctr -n k8s.io images rm " + other + " " + id)
 	n.follow(verdict, "! ctr")
 	n.runPods(7)
 	n.await("ls "+disk+"/containerd/io.containerd.snapshotter.v1.native/snapshots | wc -l", `^0\b`)
@@ -157,24 +164,17 @@ func TestRemediesWithoutInstall(t *testing.T) {
 	}
 }
 
-// TestRemediesForRepeatedImages: the kubelet collects images when it starts. After the third time the verdict names the
-// image, and with its FIX the image stays.
+// TestRemediesForRepeatedImages: the kubelet finds its disk short, and deletes an image whenever it is back. After the third
+// time the verdict names it. It advises no pin, since pods would then be evicted in the image's place.
 func TestRemediesForRepeatedImages(t *testing.T) {
-	n := bootForRemedies(t, `printf 'imageGCHighThresholdPercent: 2\nimageGCLowThresholdPercent: 1\nimageMinimumGCAge: 1ms\n' >>/etc/kubernetes/kubelet.yaml`, "overlayfs")
+	n := bootForRemedies(t, `printf 'evictionHard: {imagefs.available: 99%%}\nimageMinimumGCAge: 1ms\n' >>/etc/kubernetes/kubelet.yaml`, "overlayfs")
 	const count = "ctr -n k8s.io images ls -q | grep -c " + largeImage
-	const restart = "systemctl reset-failed kubelet; systemctl restart kubelet"
-	const bringBack = "ctr -n k8s.io images import --local /opt/large.tar; sleep 1"
 	n.await(count, `^0\b`)
 	for range 2 {
-		n.lacks(n.await("cleave", "No disk is short"), "times in")
-		n.sh(bringBack + "; " + restart)
+		n.lacks(n.await("cleave", "SHORT"), "times in")
+		n.sh("ctr -n k8s.io images import --local /opt/large.tar")
 		n.await(count, `^0\b`)
 	}
-	n.await("cleave", `\nIMAGES the kubelet has deleted the image sha256:\w+ .* 3 times in (?s:.*)after its next pull`)
-	n.sh(bringBack)
-	n.follow(n.await("cleave", "deleted the image "+largeImage), "ctr ")
-	n.sh(restart)
-	n.await(`journalctl -o cat _PID=$(systemctl show -P MainPID kubelet) | grep -i "garbage collection failed"`, "failed")
-	n.await(count, `^1\b`)
-	n.lacks(n.await("cleave", "No disk is short"), "times in")
+	verdict := n.await("cleave", `\nIMAGES the kubelet has deleted the image .* 3 times in (?s:.*)give the images a larger disk`)
+	n.lacks(verdict, "images label")
 }

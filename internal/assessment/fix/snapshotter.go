@@ -36,12 +36,15 @@ func (m Machine) stopCopying(f Filesystem) []finding.Step {
 		return []finding.Step{Lasting(device, "", cause+". To switch to overlayfs containerd needs room: make some, and ask again for the command")}
 	}
 	// The copy is all that is left of an image whose download is gone, whichever setting has discarded it.
-	const hasAllDownloads = "! ctr -n k8s.io images check | grep -w incomplete"
-	// Without these labels containerd deletes the copies when it starts. It unpacks each image again from its download.
+	const hasAllDownloads = "! ctr -n k8s.io images check | grep -w -e incomplete -e unavailable"
+	// Without these labels containerd deletes the copies. It unpacks each image again from its download.
 	release := "ctr -n k8s.io content ls -q | xargs -I% ctr -n k8s.io content label % containerd.io/gc.ref.snapshot." + m.Snapshotter + "= >/dev/null"
+	// A stop would interrupt the collection, and containerd would never look at that snapshotter again.
+	const collect = "ctr -n k8s.io leases delete --sync $(ctr -n k8s.io leases create)"
 	command := withoutPods(
 		"sed -i '/^ *snapshotter *=/s/"+m.Snapshotter+"/overlayfs/' "+shell.Quote(m.Config.Path),
 		release,
+		collect,
 		"systemctl stop containerd",
 	)
 	return []finding.Step{
