@@ -47,12 +47,13 @@ func (k *check) searchLog(name string, search func() string) string {
 // journal returns the end of systemd's journal for this boot, the newest line first. Each line begins with its time in seconds.
 // It does not use --boot: where the node is a container, a unit with a /proc of its own sees the ID of the machine's boot.
 func (k *check) journal(ctx context.Context, match string) string {
-	text, _ := k.journalSince(ctx, match, bootTime())
+	text, _ := k.journalSince(ctx, match, bootTime(), nil)
 	return text
 }
 
-// journalSince is [check.journal] back to a time. hasLines says that the journal has lines that match, of whatever age.
-func (k *check) journalSince(ctx context.Context, match string, since time.Time) (text string, hasLines bool) {
+// journalSince is [check.journal] back to a time, and with only the wanted lines unless that is nil. hasLines says that the
+// journal has any line for match, of whatever age.
+func (k *check) journalSince(ctx context.Context, match string, since time.Time, wanted *regexp.Regexp) (text string, hasLines bool) {
 	text, err := probe(ctx, &k.probes, "journal "+match, func() (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, logLimit)
 		defer cancel()
@@ -67,7 +68,7 @@ func (k *check) journalSince(ctx context.Context, match string, since time.Time)
 		}
 		lines := bufio.NewReader(io.LimitReader(out, logBytes))
 		_, empty := lines.Peek(1)
-		text := linesSince(lines, since)
+		text := linesSince(lines, since, wanted)
 		cancel()
 		_ = cmd.Wait() //nolint:errcheck // what it has printed counts
 		return text, empty
@@ -75,8 +76,8 @@ func (k *check) journalSince(ctx context.Context, match string, since time.Time)
 	return text, err == nil
 }
 
-// linesSince reads a journal up to its first line from before a time.
-func linesSince(journal io.Reader, since time.Time) string {
+// linesSince reads a journal up to its first line from before a time, and returns the wanted lines; all for nil.
+func linesSince(journal io.Reader, since time.Time, wanted *regexp.Regexp) string {
 	var text strings.Builder
 	for lines := bufio.NewReader(journal); ; {
 		line, err := lines.ReadString('\n')
@@ -85,7 +86,9 @@ func linesSince(journal io.Reader, since time.Time) string {
 				return text.String()
 			}
 		}
-		text.WriteString(line)
+		if wanted == nil || wanted.MatchString(line) {
+			text.WriteString(line)
+		}
 		if err != nil {
 			return text.String()
 		}

@@ -66,7 +66,7 @@ func FuzzStartErrors(f *testing.F) {
 func TestLinesSince(t *testing.T) {
 	t.Parallel()
 	const thisBoot = "30.5 kubelet[7]: an error\n  with two lines\n"
-	if got := linesSince(strings.NewReader(thisBoot+"10.5 kubelet[7]: of the boot before\n"), time.Unix(20, 0)); got != thisBoot {
+	if got := linesSince(strings.NewReader(thisBoot+"10.5 kubelet[7]: of the boot before\n"), time.Unix(20, 0), nil); got != thisBoot {
 		t.Errorf("%q, want %q", got, thisBoot)
 	}
 }

@@ -18,6 +18,9 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 )
 
+// inErrorLines matches each of the kubelet's errors that matter here, and few other lines.
+var inErrorLines = regexp.MustCompile(`Error syncing pod|nestedpendingoperations|Failed to \w+ lease`)
+
 // suspects are the pods that have a directory and no running container, as routine checks remember them.
 type suspects struct {
 	// since has the time at which each was first seen so, by UID.
@@ -60,7 +63,7 @@ func (k *check) findWaitingPods(ctx context.Context) {
 		return s.Name == kube.SourceAPIServer && s.AsOf != nil && s.Problem == ""
 	})
 	if k.needsLog(known, isListed) {
-		log, hasLines := k.journalSince(ctx, fmt.Sprint("_PID=", k.kubelet.PID), time.Now().Add(-podstart.RetryWithin))
+		log, hasLines := k.journalSince(ctx, fmt.Sprint("_PID=", k.kubelet.PID), time.Now().Add(-podstart.RetryWithin), inErrorLines)
 		k.suspects.errors = startErrors(log, time.Now())
 		k.suspects.hasLog = hasLines
 		k.suspects.apiServerError = apiServerError(log, time.Now())
