@@ -45,7 +45,7 @@ func TestBackups(t *testing.T) {
 	for file, want := range map[string]string{
 		"/backup/var/lib/etcd/member/snap/db":           "/backup",
 		"/srv/Backups/2026-01-04/var/lib/docker":        "/srv/Backups",
-		"/srv/ops/node1.bak/pvc-7_shop_db":             "/srv/ops/node1.bak",
+		"/srv/ops/node1.bak/pvc-7_shop_db":              "/srv/ops/node1.bak",
 		"/srv/nightly/20260104T0300/etcd-main/member":   "/srv/nightly/20260104T0300",
 		"/backup/var/lib/rancher/k3s/storage/pvc-7_a_b": "/backup",
 		"/mnt/bakery/var/lib/etcd":                      "",
