@@ -146,3 +146,8 @@ func deleteAndResume(path string) action {
 func configureContainerd(toml string) action {
 	return onNode("cat >>/etc/containerd/config.toml <<'END'\n" + toml + "\nEND\nsystemctl restart containerd")
 }
+
+// routeToAPIServer adds or deletes a route that rejects all packets for the control plane.
+func routeToAPIServer(verb string) action {
+	return func(n *brokenNode) { n.sh("ip route " + verb + " prohibit " + n.b.ControlPlane.Address) }
+}

@@ -187,6 +187,10 @@ func otherWays() []way {
 		name: "no-cni", breaks: onNode("mv /etc/cni/net.d/10-pods.conflist /root"),
 		cause: `(?i)network`, condition: corev1.ConditionFalse, check: blamesNoStorage, undo: onNode("cp /root/10-pods.conflist /etc/cni/net.d"),
 	}, {
+		// The kubelet's heartbeats have to fail for 30 s.
+		name: "cut-off", breaks: inTurn(routeToAPIServer("add"), onNode("sleep 45")),
+		cause: `API server`, check: blamesNoStorage, undo: routeToAPIServer("del"),
+	}, {
 		name: "kubelet-fails", breaks: onNode("echo KUBELET_EXTRA_ARGS=--container-runtime=remote >/etc/default/kubelet; systemctl restart kubelet"),
 		cause: both("kubelet", "unknown flag"), condition: corev1.ConditionFalse,
 		undo: onNode("echo KUBELET_EXTRA_ARGS= >/etc/default/kubelet; systemctl restart kubelet"), needsOwner: true,

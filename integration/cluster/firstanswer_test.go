@@ -91,7 +91,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.sh("systemctl stop filler")
 	n.answers("/opt/cleave", verdict+`(?s).*NEXT   the kubelet deletes`)
 	n.sh("truncate -s 0 /srv/backup")
-	n.answers("/opt/cleave", `No disk is short[^\n]*\nNODE   has DiskPressure since [^\n]*\nWHO  `)
+	n.answers("/opt/cleave", `No disk is short[^\n]*\nNODE   has DiskPressure since [^\n]*\nTIGHT [^\n]*\nWHO  `)
 	n.sh(fill + "; systemctl stop containerd")
 	n.answers("/opt/cleave status", verdict+`(?s).*! containerd is not running`)
 	n.answers("/opt/cleave du full/thumbs", `500\.0Mi +1 +\S+/cache/thumbs\n`)
