@@ -161,7 +161,7 @@ func (n pluginNode) podsFail() {
 	n.post("web", kubeadm.Busybox, "sh", "-c", idle)
 	n.says("journalctl -u kubelet -o cat", `Error syncing pod.*no space left.*pods/web`)
 	n.awaitKubectl("get pod web", "ContainerCreating")
-	const noSandbox = `(?m)^A pod can't start for lack of space.*\nFAILED pods/web waits: its sandbox.*\n +pods/job `
+	const noSandbox = `(?m)^A pod can't start for lack of space.*\nFAILED pods/web waits: its sandbox.*\nFAILED pods/job `
 	out, err = n.onControlPlane(n.advised(noSandbox, "kubectl describe") + " | grep -o /var/lib/cni.*")
 	must(n.t, err)
 	n.judge("its events", out, `/var/lib/cni.*no space left`)
