@@ -70,13 +70,13 @@ func obstacleWays() []way {
 	const (
 		oldLog           = "/var/log/archive/syslog.1"
 		secondContainerd = `systemctl stop containerd
-			cat >/root/second.toml <<-END
+			cat >/var/tmp/second.toml <<-END
 			version = 3
 			state = '/run/second'
 			disabled_plugins = ['io.containerd.grpc.v1.cri', 'io.containerd.nri.v1.nri']
 			grpc.address = '/run/second/containerd.sock'
 			END
-			systemd-run --unit=second --service-type=notify containerd --config /root/second.toml
+			systemd-run --unit=second --service-type=notify containerd --config /var/tmp/second.toml
 			systemctl start --no-block containerd`
 	)
 	return []way{{
@@ -91,8 +91,8 @@ func obstacleWays() []way {
 		undo: onNode("rm -f " + oldLog), needsOwner: true,
 	}, {
 		// https://github.com/kubernetes/kubernetes/issues/103110
-		name: "no-resolv-conf", breaks: onNode("mv /etc/resolv.conf /root"),
+		name: "no-resolv-conf", breaks: onNode("mv /etc/resolv.conf /var/tmp"),
 		cause: `resolv\.conf`, condition: corev1.ConditionFalse, check: blamesNoStorage,
-		undo: onNode("cp /root/resolv.conf /etc"), needsOwner: true,
+		undo: onNode("cp /var/tmp/resolv.conf /etc"), needsOwner: true,
 	}}
 }

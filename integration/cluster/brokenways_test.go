@@ -178,14 +178,14 @@ func otherWays() []way {
 		cause: `permission denied`, condition: corev1.ConditionFalse,
 		undo: onNode("find " + overlayfsDir + "/snapshots -type f -exec chmod a+x {} +"),
 	}, {
-		name: "runc-missing", breaks: onNode("mv $(command -v runc) /root"),
-		cause: `runc`, condition: corev1.ConditionFalse, undo: onNode("cp /root/runc /usr/local/bin"),
+		name: "runc-missing", breaks: onNode("mv $(command -v runc) /var/tmp"),
+		cause: `runc`, condition: corev1.ConditionFalse, undo: onNode("cp /var/tmp/runc /usr/local/bin"),
 	}, {
 		name: "pods-immutable", breaks: onNode("chattr +i " + kubeletDir + "/pods"),
 		cause: `(?i)immutable`, condition: corev1.ConditionFalse, undo: onNode("chattr -i " + kubeletDir + "/pods"),
 	}, {
-		name: "no-cni", breaks: onNode("mv /etc/cni/net.d/10-pods.conflist /root"),
-		cause: `(?i)network`, condition: corev1.ConditionFalse, check: blamesNoStorage, undo: onNode("cp /root/10-pods.conflist /etc/cni/net.d"),
+		name: "no-cni", breaks: onNode("mv /etc/cni/net.d/10-pods.conflist /var/tmp"),
+		cause: `(?i)network`, condition: corev1.ConditionFalse, check: blamesNoStorage, undo: onNode("cp /var/tmp/10-pods.conflist /etc/cni/net.d"),
 	}, {
 		// The kubelet's heartbeats have to fail for 30 s.
 		name: "cut-off", breaks: inTurn(routeToAPIServer("add"), onNode("sleep 45")),

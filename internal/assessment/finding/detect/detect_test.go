@@ -135,7 +135,7 @@ func TestAll(t *testing.T) {
 			[]string{"lost-containers critical"}, "tasks delete --force abc"},
 		{"lost containers that were found again too late", []change{lost, func(f *detect.Facts) { f.Health.Runtime.Lost[0].Listed = true }},
 			[]string{"lost-containers critical"}, "crictl stop abc"},
-		{"an error that nobody has seen yet", []change{podFails("Failed to create sandbox: the flux capacitor is empty")}, []string{"pods-fail critical"}, "kubectl describe pod web -n shop"},
+		{"an unknown error", []change{podFails("Failed to create sandbox: the flux capacitor is empty")}, []string{"pods-fail critical"}, "kubectl describe pod web -n shop"},
 		{"that error, while other pods start", []change{podFails("Failed to create sandbox: the flux capacitor is empty"), othersStart}, []string{"pods-fail error"}, ""},
 		{"that error, just after another pod's start", []change{podFails("Failed to create sandbox: EOF"), func(f *detect.Facts) {
 			f.Health.Waiting[0].Since = now.Add(-20 * time.Second)
