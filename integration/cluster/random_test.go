@@ -35,6 +35,8 @@ const (
 	evidenceEnv = "CLEAVE_CLUSTER_EVIDENCE"
 	// lanesPerSpare share a spare node.
 	lanesPerSpare = 3
+	// enoughScenarios is the least number of random ones whose sum of bystanders is judged.
+	enoughScenarios = 40
 )
 
 // A match is a scenario and the sides that are compared with the plain one.
@@ -96,6 +98,10 @@ func TestRandom(t *testing.T) {
 		}
 	})
 	r.printTables()
+	pairs := r.pairs["random"][cleaveSide]
+	if got, plain := random.Bystanders(pairs); len(pairs) >= enoughScenarios && 2*got > plain {
+		t.Errorf("bystanders have lost %d pods with cleave and %d on the plain node, want at most half", got, plain)
+	}
 }
 
 func chooseMatches(t *testing.T) (all []match) {
@@ -111,6 +117,8 @@ func chooseMatches(t *testing.T) (all []match) {
 		}
 		all = append(all, m)
 	}
+	// Each lane changes its nodes only once.
+	slices.SortStableFunc(all, func(a, b match) int { return oneIf(a.SecondDisk) - oneIf(b.SecondDisk) })
 	cases := os.Getenv(casesEnv)
 	all = slices.DeleteFunc(all, func(m match) bool { return !matches(t, cases, m.Name) && !matches(t, cases, m.group) })
 	if len(all) == 0 {

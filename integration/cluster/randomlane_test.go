@@ -29,7 +29,7 @@ func joinAhead(ctx context.Context, lanes []*lane, of side) error {
 	errs := make([]error, len(lanes))
 	sideBySide(lanes, func(i int, l *lane) {
 		var n *trialNode
-		if n, errs[i] = l.joinSide(ctx, of); errs[i] == nil {
+		if n, errs[i] = l.joinSide(ctx, of, false); errs[i] == nil {
 			l.first[of] = n
 		}
 	})
@@ -67,20 +67,31 @@ func (l *lane) play(ctx context.Context, s random.Scenario, sides []side) (map[s
 	return results, errors.Join(errs...)
 }
 
-// next returns a play on an empty node. One on which the last play went wrong is replaced.
+// next returns a play on an empty node. One on which the last play went wrong, or that has other disks, is replaced.
 func (l *lane) next(ctx context.Context, s random.Scenario, of side) (_ *randomPlay, err error) {
 	p := &randomPlay{play: &play{testbed: l.testbed}, stage: l.stage, scenario: s, side: of, spare: l.spare}
+	if s.NoSpare {
+		p.spare = "no-such-node"
+	}
 	p.note("the play has its turn")
-	if last := l.last[of]; last != nil && !last.on.dirty {
+	suits := func(n *trialNode) bool { return n != nil && !n.dirty && n.variant.dedicated() == s.SecondDisk }
+	switch last, first := l.last[of], l.first[of]; {
+	case last != nil && suits(last.on):
 		if err := last.reset(ctx); err != nil {
 			return nil, errors.Join(fmt.Errorf("reset %s: %w", last.node.Name, err), last.node.Close(ctx))
 		}
 		p.on, p.restarted = last.on, last.restarted
-	} else if p.on = l.first[of]; p.on == nil {
-		if err := l.last[of].dropNode(ctx); err != nil {
+	case suits(first):
+		p.on = first
+	default:
+		err := last.dropNode(ctx)
+		if first != nil {
+			err = errors.Join(err, first.Close(ctx))
+		}
+		if err != nil {
 			return nil, err
 		}
-		if p.on, err = l.joinSide(ctx, of); err != nil {
+		if p.on, err = l.joinSide(ctx, of, s.SecondDisk); err != nil {
 			return nil, err
 		}
 	}

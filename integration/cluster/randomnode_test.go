@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/chartpod"
 	"github.com/cleave-cri/cleave/integration/cluster"
 	"github.com/cleave-cri/cleave/integration/cluster/random"
+	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/rootfs"
 )
@@ -54,11 +55,16 @@ func (s *stage) joinSpare(ctx context.Context, name string) error {
 }
 
 // joinSide adds an empty node.
-func (s *stage) joinSide(ctx context.Context, of side) (_ *trialNode, err error) {
+func (s *stage) joinSide(ctx context.Context, of side, secondDisk bool) (_ *trialNode, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	n := &trialNode{}
-	n.Node, err = s.Join(ctx, kubeadm.NodeOptions{Name: fmt.Sprint(of, s.serial.Add(1)), RootBytes: random.DiskMiB << 20, Prepare: sideFiles("").Write})
+	o := kubeadm.NodeOptions{Name: fmt.Sprint(of, s.serial.Add(1)), RootBytes: random.DiskMiB << 20, Prepare: sideFiles("").Write}
+	if secondDisk {
+		n.variant.layout = "dedicated"
+		o.Disks = map[string]disk.Spec{imageFS: {SizeBytes: random.DiskMiB << 20, MkfsArgs: []string{"-m", "0"}, Options: []string{"nobarrier"}}}
+	}
+	n.Node, err = s.Join(ctx, o)
 	switch {
 	case err != nil:
 	case of == cleaveSide:
@@ -73,9 +79,37 @@ func (s *stage) joinSide(ctx context.Context, of side) (_ *trialNode, err error)
 	return n, err
 }
 
+// kubeletFlags are those that the scenario wants, on all sides alike.
+func (p *randomPlay) kubeletFlags() string {
+	flags := fmt.Sprint("--serialize-image-pulls=", !p.scenario.ParallelPulls)
+	if p.scenario.Soft {
+		flags += fmt.Sprintf(" --eviction-soft=imagefs.available<%d%%,nodefs.available<%d%%", thresholdPercent+random.SoftPercent, 10+random.SoftPercent)
+		flags += fmt.Sprintf(" --eviction-soft-grace-period=imagefs.available=%[1]s,nodefs.available=%[1]s", random.SoftGrace)
+	}
+	return flags
+}
+
+// softBytes is how far the highest threshold lies above the hard one.
+func (p *randomPlay) softBytes() int64 {
+	return int64(oneIf(p.scenario.Soft)) * (random.DiskMiB << 20) * random.SoftPercent / 100
+}
+
+// room is the least that a disk has above its highest threshold.
+func (p *randomPlay) room() (int64, error) {
+	onNode, err := p.on.room(nodeFS)
+	onImages, imagesErr := p.on.room(imageFS)
+	return min(onNode, onImages) - p.softBytes(), errors.Join(err, imagesErr)
+}
+
+// setRoom gives each disk the scenario's room, and nodefs some bytes more.
+func (p *randomPlay) setRoom(moreBytes int64) error {
+	room := int64(p.scenario.RoomMiB)<<20 + p.softBytes()
+	return errors.Join(p.on.setRoom(imageFS, room), p.on.setRoom(nodeFS, room+moreBytes))
+}
+
 // restart makes the kubelet forget DiskPressure, and the proxy forget who wrote what.
 func (p *randomPlay) restart(ctx context.Context) error {
-	if err := p.node.Put(sideFiles(fmt.Sprint("--serialize-image-pulls=", !p.scenario.ParallelPulls))); err != nil {
+	if err := p.node.Put(sideFiles(p.kubeletFlags())); err != nil {
 		return err
 	}
 	script := "systemctl restart kubelet"
@@ -93,7 +127,7 @@ func (p *randomPlay) restart(ctx context.Context) error {
 
 // reset leaves the node as it was when it had joined.
 func (p *randomPlay) reset(ctx context.Context) error {
-	_, err := p.node.Shell(ctx, `systemctl stop system-scenario.slice 'systemd-journald*@scenario.*'; rm /var/ballast`)
+	_, err := p.node.Shell(ctx, `systemctl stop system-scenario.slice 'systemd-journald*@scenario.*'; rm -f /var/ballast `+imageFS+`/ballast`)
 	if p.side == noProxySide {
 		err = errors.Join(err, p.Client.CoreV1().Pods(metav1.NamespaceSystem).Delete(ctx, p.node.Name, metav1.DeleteOptions{}))
 	}

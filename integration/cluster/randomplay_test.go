@@ -54,12 +54,8 @@ func (p *randomPlay) setUp(ctx context.Context) error {
 	if slices.ContainsFunc(p.history.podsIn(p.writers()), func(seen pod) bool { return seen.Spec.NodeName != p.node.Name || seen.ended() }) {
 		return errors.New("the node did not take all of the first pods")
 	}
-	room := int64(p.scenario.RoomMiB) << 20
-	if p.side == noProxySide {
-		room += stateBytes
-	}
-	_, err = p.node.Run(ctx, "sync", "--file-system", nodeFS)
-	if err := errors.Join(err, p.on.setRoom(nodeFS, room), p.restart(ctx)); err != nil {
+	_, err = p.node.Run(ctx, "sync", "--file-system", nodeFS, imageFS)
+	if err := errors.Join(err, p.setRoom(stateBytes*int64(oneIf(p.side == noProxySide))), p.restart(ctx)); err != nil {
 		return err
 	}
 	if p.side == noProxySide {
@@ -99,8 +95,8 @@ func (p *randomPlay) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	room, err := p.on.room(nodeFS)
-	if err := errors.Join(err, p.on.setRoom(nodeFS, int64(p.scenario.RoomMiB)<<20)); err != nil {
+	room, err := p.room()
+	if err := errors.Join(err, p.setRoom(0)); err != nil {
 		return err
 	}
 	start := pass.Add(p.scenario.Phase)

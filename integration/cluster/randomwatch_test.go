@@ -2,14 +2,20 @@ package cluster_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/integration/cluster/random"
+	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/evict/kubeletwait"
+	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 )
 
 // watch notes the result of the window, from what the API server shows.
@@ -26,7 +32,7 @@ func (p *randomPlay) watch(ctx context.Context, start time.Time) error {
 		<-time.After(time.Second / 2)
 		step := time.Since(start) - elapsed
 		elapsed += step
-		room, err := p.on.room(nodeFS)
+		room, err := p.room()
 		if err != nil {
 			return err
 		}
@@ -58,10 +64,38 @@ func (p *randomPlay) watch(ctx context.Context, start time.Time) error {
 	for _, f := range r.Fates {
 		p.note(f.String())
 	}
+	if p.side == cleaveSide || p.side == noProxySide {
+		acted, err := p.cleaveActed(ctx, start)
+		if err != nil {
+			return err
+		}
+		r.Idle = !acted
+	}
 	if p.side != cleaveSide || p.scenario.Wanted == nil {
 		return nil
 	}
 	return p.noteEvents(ctx, start)
+}
+
+// cleaveActed reports whether cleave's timeline has a deletion, an eviction, a wait, a hold or a stopped pull since start.
+func (p *randomPlay) cleaveActed(ctx context.Context, start time.Time) (bool, error) {
+	program := "cleave"
+	if p.side == noProxySide {
+		program = "crictl exec $(crictl ps -q --name '^cleave$') /cleave"
+	}
+	text, err := p.node.Shell(ctx, fmt.Sprintf("%s timeline -o json --since %.0fs 2>/dev/null", program, time.Since(start).Seconds()))
+	if err != nil {
+		return false, err
+	}
+	var timeline explain.Timeline
+	if err := json.Unmarshal([]byte(text), &timeline); err != nil {
+		return false, fmt.Errorf("read the timeline of %s: %w", p.node.Name, err)
+	}
+	acts := []string{"requested", "gone", kubeletwait.EventKind, pullroom.EventKind, evict.HoldKind}
+	return slices.ContainsFunc(timeline.Events, func(e explain.Event) bool {
+		byCleave := e.What == "evicted" && !strings.Contains(e.Text, "by the kubelet")
+		return byCleave || e.Deleted > 0 || slices.Contains(acts, e.What)
+	}), nil
 }
 
 // follow brings a fate up to date, a step after it last was.

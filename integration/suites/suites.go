@@ -253,6 +253,15 @@ func suites() []row {
 			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestRandom$",
 		}},
 	}, {
+		name: "test-cluster-pools", about: "In a cluster by kubeadm, one workload is too large for a whole pool, with cleave and without: other pods fare no worse",
+		takes: "12 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars: []variable{{"CASES", ".*", "a pattern for the cases: image-fits-nowhere, every-pod-writes"}},
+		steps: []step{goTest{
+			name: "cluster-pools", packages: "./integration/cluster", noRace: true,
+			env:   "CLEAVE_CLUSTER_RUNS=1 CLEAVE_CLUSTER_CASES=${CASES}",
+			flags: "-timeout 1h -artifacts -outputdir ${RESULTS} -run ^TestPools$",
+		}},
+	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{

@@ -16,19 +16,46 @@ type Finding struct{ Workload, How string }
 
 func (f Finding) String() string { return f.Workload + " (" + f.How + ")" }
 
-// Compare returns the workloads that are worse off than on the plain node by any one measure, those that are
-// [Workload.Exempt] apart. A gain by one measure does not make up for a loss by another.
+// Compare returns the workloads that are worse off than on the plain node by any one measure. A gain by one measure
+// does not make up for a loss by another. Those that the promise does not cover are returned apart:
+//
+//   - all, if cleave has done nothing: the difference is chance;
+//   - one that is [Workload.Exempt];
+//   - a cause that the plain node has spared only by evicting others.
 func Compare(got, plain Result) (worse, exempt []Finding) {
 	for i, f := range got.Fates {
-		switch how := strings.Join(losses(f, plain.Fates[i]), ", "); {
-		case how == "":
-		case f.Exempt():
+		how := strings.Join(losses(f, plain.Fates[i]), ", ")
+		if how == "" {
+			continue
+		}
+		sparedAtOthersCost := !f.Bystander() && othersLostMore(plain, got, i)
+		if got.Idle || f.Exempt() || sparedAtOthersCost {
 			exempt = append(exempt, Finding{f.Name, how})
-		default:
+		} else {
 			worse = append(worse, Finding{f.Name, how})
 		}
 	}
 	return worse, exempt
+}
+
+// othersLostMore reports whether a workload other than number except has lost more pods in a than in b.
+func othersLostMore(a, b Result, except int) bool {
+	for i, f := range a.Fates {
+		if i != except && f.Ended > b.Fates[i].Ended {
+			return true
+		}
+	}
+	return false
+}
+
+// Bystanders counts the pods that bystanders have lost in some plays, and on the plain node in the same plays.
+func Bystanders(pairs []Pair) (got, plain int) {
+	lost := func(f Fate) int { return f.Ended * int(oneIf(f.Bystander())) }
+	for _, p := range pairs {
+		got += sum(p.Got.Fates, lost)
+		plain += sum(p.Plain.Fates, lost)
+	}
+	return got, plain
 }
 
 func losses(got, plain Fate) (all []string) {

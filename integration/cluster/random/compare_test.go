@@ -38,6 +38,41 @@ func TestCompare(t *testing.T) {
 	}
 }
 
+func TestWhomThePromiseCovers(t *testing.T) {
+	t.Parallel()
+	ended := func(cause, bystander int) Result {
+		return Result{Fates: []Fate{
+			{Workload: Workload{Name: "cause", Write: Write{MiB: 1}}, Ended: cause},
+			{Workload: Workload{Name: "bystander"}, Ended: bystander},
+		}}
+	}
+	idle := ended(0, 1)
+	idle.Idle = true
+	for _, tc := range []struct {
+		name       string
+		got, plain Result
+		worse      []string
+	}{
+		{"the plain node evicts a bystander in the cause's place", ended(1, 0), ended(0, 1), nil},
+		{"the plain node evicts no other pod", ended(2, 0), ended(1, 0), []string{"cause"}},
+		{"the bystander goes on both nodes", ended(1, 1), ended(0, 1), []string{"cause"}},
+		{"a bystander goes in the cause's place", ended(0, 1), ended(1, 0), []string{"bystander"}},
+		{"cleave has done nothing", idle, ended(0, 0), nil},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			var names []string
+			worse, _ := Compare(tc.got, tc.plain)
+			for _, f := range worse {
+				names = append(names, f.Workload)
+			}
+			if !slices.Equal(names, tc.worse) {
+				t.Errorf("worse are %v, want %v", names, tc.worse)
+			}
+		})
+	}
+}
+
 func TestAgainGoesByWorkload(t *testing.T) {
 	t.Parallel()
 	got := Again([]Finding{{"a", "failed"}, {"b", "failed"}}, []Finding{{"b", "late"}, {"c", "failed"}})
@@ -67,7 +102,7 @@ func TestTableTellsBystandersFromWriters(t *testing.T) {
 		Plain: Result{Fates: []Fate{{Ended: 3}, {Workload: writer, Ended: 1}}, Pressure: time.Minute},
 	}
 	table := strings.Join(strings.Fields(Table([]Column{{Pairs: []Pair{pair, pair}}})), " ")
-	for _, want := range []string{"worse by some measure 2 ", "pods ended 4 (8) of bystanders 0 (6)", "seconds of DiskPressure 0 (120)"} {
+	for _, want := range []string{"worse, but not covered 2 ", "pods ended 4 (8) of bystanders 0 (6)", "seconds of DiskPressure 0 (120)"} {
 		if !strings.Contains(table, want) {
 			t.Errorf("no %q in: %s", want, table)
 		}

@@ -63,6 +63,12 @@ func Fixed() []Scenario {
 	}, {
 		Name: "shards-that-do-not-fit", RoomMiB: 60, Wanted: want(endsOnly("render"), completes("render")),
 		Workloads: []Workload{{Name: "render", Kind: Job, Replicas: 1, Arrives: 1, Shards: 4, WorkSeconds: 6, BackoffLimit: 6, ImageMiB: 300}},
+	}, {
+		Name: "image-fits-elsewhere", RoomMiB: 60, Wanted: want(endsOnly(), ready("model", 2)),
+		Workloads: []Workload{
+			{Name: "model-server", Kind: Deployment, Replicas: 2, Arrives: 3, ImageMiB: 200},
+			{Name: "model-store", Kind: StatefulSet, Replicas: 1, Arrives: 30, ImageMiB: 200},
+		},
 	}}
 	for i := range all {
 		all[i].Phase = 2500 * time.Millisecond

@@ -44,6 +44,9 @@ func Generate(seed, n int) Scenario {
 		pick(&g, g.writer, g.writer, g.writer, g.badPod, g.badPod, g.spike, g.spike, g.rollout, g.arrivals, g.arrivals, g.lasting)(max(share, 16))
 	}
 	s.Workloads = g.workloads
+	s.NoSpare = g.chance(25)
+	s.Soft = g.chance(20)
+	s.SecondDisk = g.chance(20)
 	return s
 }
 

@@ -14,6 +14,8 @@ type Result struct {
 	// Pressure is how long the node had the condition DiskPressure, and Tainted how long it had any taint.
 	Pressure, Tainted time.Duration
 	LeastRoomMiB      int
+	// Idle says that the node has cleave, and that cleave has done nothing.
+	Idle bool
 	// Events and Status are cleave's. Only [Scenario.Wanted] reads them.
 	Events []Event
 	Status string

@@ -5,23 +5,31 @@ package random
 import "time"
 
 const (
-	// DiskMiB is the size of a node's only disk. The kubelet's threshold leaves some 600 MiB of it.
+	// DiskMiB is the size of each disk of a node. The kubelet's threshold leaves some 600 MiB of it.
 	DiskMiB = 4096
 	// Window is how long a scenario is observed.
 	Window = 90 * time.Second
 	// Overtime is how much longer ended pods count on a node that is still short and has pods to evict.
 	Overtime = time.Minute
+	// A soft threshold lies SoftPercent of a disk above the hard one, and has the grace period SoftGrace.
+	SoftPercent, SoftGrace = 3, 20 * time.Second
 )
 
 // A Scenario is what happens on one node. Its times are seconds from the start of the window.
 type Scenario struct {
 	Name string
-	// RoomMiB is the space above the kubelet's threshold at the start.
+	// RoomMiB is the space above the kubelet's highest threshold at the start, on each disk.
 	RoomMiB int
 	// Phase is how long after an eviction pass of the kubelet the window starts.
 	Phase         time.Duration
 	ParallelPulls bool
-	Workloads     []Workload
+	// NoSpare says that pods may run elsewhere, but that no other node takes them.
+	NoSpare bool `json:",omitzero"`
+	// Soft adds a soft threshold to each disk.
+	Soft bool `json:",omitzero"`
+	// SecondDisk mounts a disk at containerd's root.
+	SecondDisk bool `json:",omitzero"`
+	Workloads  []Workload
 	// StatusAt, unless 0, is when `cleave status` is read.
 	StatusAt int `json:",omitzero"`
 	// Wanted, unless nil, returns what is wrong with cleave's result, whatever the plain node's is.
