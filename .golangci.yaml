@@ -456,14 +456,22 @@ linters:
             - github.com/cleave-cri/cleave/engine/control
             - github.com/cleave-cri/cleave/engine/garbage
             - github.com/cleave-cri/cleave/engine/record
+            - github.com/cleave-cri/cleave/internal/policy
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: engine imports nothing else of ours}
             - {pkg: os, desc: engine has no clock and no I/O}
+        engine-core:
+          list-mode: lax
+          files: ["**/engine/*.go", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/internal/policy
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours but the policy's reasons}
         leaves:
           list-mode: lax
           files:
-            - "**/engine/*.go"
             - "**/engine/garbage/**"
+            - "**/internal/policy/**"
             - "**/config/strict/**"
             - "**/docs/**"
             - "**/doctor/**"

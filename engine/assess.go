@@ -34,6 +34,13 @@ func (a Assessment) Short() bool { return a.Available < a.Line }
 // Due says that the time has come to evict the victim.
 func (a Assessment) Due() bool { return a.Victim != nil && a.Available < a.Victim.Limit.Value() }
 
+// Roomy says that half of the threshold is still free if the kubelet drops a pass.
+//
+// Deprecated: no eviction is deferred.
+func (a Assessment) Roomy() bool {
+	return float64(a.Available)-float64(a.Rate)*(LongestRest+stopTime).Seconds() >= float64(a.Line)/2
+}
+
 // Left is how long the room above the line lasts at the present rate; ok is false if the filesystem is not filling.
 func (a Assessment) Left() (_ time.Duration, ok bool) {
 	return until(a.Threshold, a.observed(), float64(a.Rate)), a.Rate > 0
@@ -91,7 +98,8 @@ func (c Config) assess(s State, in Input, stats podStats, seen Observations) (ou
 		for _, g := range a.Causes {
 			a.Rate = max(a.Rate, g.Rate)
 		}
-		policy{Assessment: &a, config: c, state: s, layout: layout, in: in, stats: stats, seen: seen, history: h}.choose()
+		victim := selection{Assessment: &a, config: c, state: s, layout: layout, in: in, stats: stats, seen: seen, history: h}
+		victim.choose()
 		out = append(out, a)
 	}
 	return out

@@ -70,13 +70,20 @@ func storm(t *testing.T, o Options, owner string, minutes int, available int64) 
 func TestOptionBreakStorms(t *testing.T) {
 	t.Parallel()
 	option := func(o *Options) { o.BreakStorms = true }
-	story := func(owner string, minutes int) func(Options) string {
-		return func(o Options) string { return storm(t, o, owner, minutes, 8*gib) }
+	var limits Options
+	option(&limits)
+	for o, want := range map[Options]string{
+		{}: "0 1 2 3 4 5 6 7 8",
+		// Rests of 1, 2 and 4 minutes, then the cap of 4 within an hour.
+		limits: "0 1 3 7",
+		// cleave's policy has no limits for an owner.
+		Cleave(): "0 1 2 3 4 5 6 7 8",
+	} {
+		if got := storm(t, o, "ReplicaSet web", 9, 8*gib); got != want {
+			t.Errorf("with %+v pods went at %s, want %s", o, got, want)
+		}
 	}
-	// Rests of 1, 2 and 4 minutes, then the cap of 4 within an hour.
-	twice(t, option, story("ReplicaSet web", 9), "0 1 2 3 4 5 6 7 8", "0 1 3 7")
-	n := strings.Fields(storm(t, Cleave(), "ReplicaSet web", 75, 8*gib))
-	if got := strings.Join(n, " "); got != "0 1 3 7 60 63 67 71" {
+	if got := storm(t, limits, "ReplicaSet web", 75, 8*gib); got != "0 1 3 7 60 63 67 71" {
 		t.Errorf("went at %s", got)
 	}
 	// A pod without an owner is not recreated; only the node's cap applies.
@@ -84,14 +91,13 @@ func TestOptionBreakStorms(t *testing.T) {
 		t.Errorf("%d of 50 went", got)
 	}
 
-	// While the next pod has to wait, no other pod is evicted in its place. Below the floor it
-	// waits no longer: the kubelet would evict a pod, and most likely another one.
+	// While the next pod has to wait, no other pod is evicted in its place. Below the floor one is.
 	for _, tc := range []struct {
 		available int64
 		want      string
 		barred    int
-	}{{8 * gib, "none", 1}, {4 * gib, "again", 0}} {
-		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	}{{8 * gib, "none", 1}, {4 * gib, "innocent", 1}} {
+		n := newNode(t, "nodefs.available<10Gi").with(limits)
 		n.pods = []Pod{{UID: "again", Owner: "ReplicaSet web"}, {UID: "innocent"}}
 		n.stats = []PodStats{usage("again", 7*gib), usage("innocent", 1)}
 		n.State = n.Evicted(Eviction{UID: "before", Owner: "ReplicaSet web"}, start)
@@ -349,14 +355,15 @@ func TestBatchEvictsOnlyWhatHelps_GAP31(t *testing.T) {
 // passes.
 func TestBatchKeepsTheBounds_GAP31(t *testing.T) {
 	t.Parallel()
+	kubelets := func(c *Config) { c.Options.HoldFire = false } // only that policy has limits for an owner
 	for _, tc := range []struct {
 		name   string
 		config func(*Config)
 		owner  func(int) string
 		want   int
 	}{
-		{"back-off", func(*Config) {}, func(int) string { return "ReplicaSet web" }, 1},
-		{"owner's cap", func(c *Config) { c.BackOff = 1; c.OwnerPerHour = 2 }, func(int) string { return "ReplicaSet web" }, 1},
+		{"back-off", kubelets, func(int) string { return "ReplicaSet web" }, 1},
+		{"owner's cap", func(c *Config) { kubelets(c); c.BackOff = 1; c.OwnerPerHour = 2 }, func(int) string { return "ReplicaSet web" }, 1},
 		{"node's cap", func(c *Config) { c.PerHour = 3 }, func(int) string { return "" }, 3},
 		{"no bound is reached", func(*Config) {}, func(i int) string { return fmt.Sprint("Job ", i) }, 4},
 	} {

@@ -50,6 +50,15 @@ func (h *Hold) UnmarshalJSON(text []byte) error {
 	}{(*fields)(h), &h.NobodysBytes})
 }
 
+// holds is d.Hold. Engines up to version 16 left it unset for the holds that they derived from RetryAt.
+func (d Departure) holds() bool {
+	if d.Hold {
+		return true
+	}
+	pinned := d.RetryAt > 0
+	return pinned && (d.LeftData || d.Repeats > 0)
+}
+
 // Floods says that a pod is a cause on the filesystem of d's threshold, and uses up the margin within ten minutes.
 //
 // Deprecated: use [Assessment.Causes].

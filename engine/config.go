@@ -28,7 +28,7 @@ type Config struct {
 	// holds any more; 0 for the default, 0.5.
 	HoldFloor float64
 	// OwnerPerHour is how many pods of one owner, PerHour how many in all may be evicted within an
-	// hour under the option BreakStorms; 0 for the defaults, 4 and 30.
+	// hour under the option BreakStorms; 0 for the defaults, 4 and 30. cleave's policy has only PerHour, and no BackOff.
 	OwnerPerHour, PerHour int
 	// BackOff is how long an owner's pods are spared after one was evicted; each further eviction
 	// within the hour doubles it. 0 for the default, 1m.

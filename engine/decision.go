@@ -135,13 +135,16 @@ type Eviction struct {
 	InPass bool `json:",omitempty"`
 	// WithPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure and takes no new pods.
 	WithPressure bool `json:",omitempty"`
-	// Deferred says that the shortage may yet end by itself before the kubelet would get to the pod. It stays
-	// for now, while the kubelet drops its passes; where that is not possible, until the kubelet has had one.
+	// Deferred is set only in records of earlier engines, which gave a shortage time to end by itself.
+	//
+	// Deprecated: no eviction is deferred.
 	Deferred bool `json:",omitempty"`
 	// Divert says that the node reports DiskPressure while the pod's replacement is scheduled, so that it goes elsewhere.
 	// HoldReplacement keeps one from starting that can't go elsewhere; see [Config.TurnedAway].
 	Divert, HoldReplacement bool `json:",omitempty"`
-	// RetryAt is how much has to be available for the first retry of a pinned pod; 0 for any other.
+	// RetryAt is set only in records of earlier engines.
+	//
+	// Deprecated: use HoldReplacement.
 	RetryAt int64 `json:",omitempty"`
 }
 
@@ -153,8 +156,7 @@ const (
 	EmptyDirLimit  Cause = "emptydirfs.limit"
 	PodLimit       Cause = "ephemeralpodfs.limit"
 	ContainerLimit Cause = "ephemeralcontainerfs.limit"
-	// CameBack is the cause for a pod that is sent back to the scheduler before it has started: it has come back
-	// despite [Eviction.Divert], or its image does not fit.
+	// CameBack is the cause for a pod that is sent back to the scheduler before it has started, because its image does not fit.
 	CameBack Cause = "cameback"
 )
 

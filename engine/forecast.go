@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // foresee plans the reclaim for a shortage expected soon, if there are figures newer than last: a
@@ -27,9 +29,9 @@ func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]
 		return d
 	}
 	t := d.Coming[0].Threshold
-	d.Outcome, d.Rule, d.NoVictim = Foreseen, "Forecast", "Forecast"
+	d.Outcome, d.Rule, d.NoVictim = Foreseen, "Forecast", string(policy.Forecast)
 	d.Threshold, d.Reclaim = t, d.Coming[0].Reclaim
-	if a := c.Assessed(s, d, t.Signal); a != nil && a.NoVictim == "HoldFire" { // no pod will go at the line either
+	if a := c.Assessed(s, d, t.Signal); a != nil && policy.Reason(a.NoVictim) == policy.HostIsCause { // no pod will go at the line either
 		d.NoVictim, d.Hold = a.NoVictim, c.hold(s, t.Signal, c.Options.layout(*s.Layout), in)
 	}
 	// What is needed is the shortage at that time: the margin, as long as nothing is short.

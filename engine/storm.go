@@ -14,7 +14,9 @@ type Departure struct {
 	At    time.Time
 	// Repeats counts the earlier evictions of its owner that were each less than an hour before the next.
 	Repeats int `json:",omitempty"`
-	// RetryAt is [Eviction.RetryAt], an amount of Signal.
+	// Signal and RetryAt are set only by earlier engines, for a pinned pod.
+	//
+	// Deprecated: use Hold.
 	Signal  Signal `json:",omitempty"`
 	RetryAt int64  `json:",omitempty"`
 	// LeftData and Hold are [Eviction.LeavesData] and [Eviction.HoldReplacement].
@@ -34,7 +36,9 @@ type Bar struct {
 	Until time.Time
 	// Node says that no pod at all may be evicted.
 	Node bool `json:",omitempty"`
-	// RetryAt is the amount of Signal that ends a hold for [NoRoom]. Records have no holds.
+	// Signal and RetryAt are empty.
+	//
+	// Deprecated: a hold ends only at Until.
 	Signal  Signal `json:"-"`
 	RetryAt int64  `json:"-"`
 }
@@ -58,9 +62,13 @@ const (
 	SparedData Bound = "spared for data that stays"
 	// FreesNothing is for a pod whose data stays, if it has stopped writing or is not the largest cause.
 	FreesNothing Bound = "of no use to evict"
-	// FreesTooLittle is for a pod whose eviction would not end the shortage.
+	// FreesTooLittle is in records of earlier engines, for a pod whose eviction would not have ended the shortage.
+	//
+	// Deprecated: no pod is spared for that.
 	FreesTooLittle Bound = "too small to end the shortage"
-	// NoRoom is a hold that ends early once the disk is above the line again.
+	// NoRoom was a hold that ended early.
+	//
+	// Deprecated: every hold is a [BackOff].
 	NoRoom Bound = "no room"
 )
 
@@ -73,9 +81,6 @@ func (s State) Evicted(e Eviction, now time.Time) State {
 	d := Departure{UID: e.UID, Owner: e.Owner, At: now, LeftData: e.LeavesData(), Hold: e.HoldReplacement}
 	if last, ok := s.lastOf(e.Owner, now); ok {
 		d.Repeats = last.Repeats + 1
-	}
-	if e.RetryAt > 0 {
-		d.Signal, d.RetryAt = Signal(e.Cause), e.RetryAt
 	}
 	s.Gone = append(slices.Clone(s.Gone), d)
 	return s
@@ -126,16 +131,22 @@ func recent(list []Departure, now time.Time) []Departure {
 	return out
 }
 
-// barred says why a pod may not be evicted now; nil if it may. s.Gone has the last hour only. A pod
-// without an owner is not recreated: only the node's cap applies to it.
-func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
-	if !c.Options.BreakStorms || c.KubeletLag > 0 {
+// nodeLimit bars a pod if the node has had too many evictions; nil if it has not. s.Gone has the last hour only. An eviction
+// that replaces one of the kubelet has no limit.
+func (c Config) nodeLimit(s State, uid, owner string) *Bar {
+	most := cmp.Or(c.PerHour, 30)
+	if !c.Options.BreakStorms || c.KubeletLag > 0 || len(s.Gone) < most {
 		return nil
 	}
-	if most := cmp.Or(c.PerHour, 30); len(s.Gone) >= most {
-		return &Bar{UID: pod.UID, Owner: pod.Owner, Why: PerHour, Went: len(s.Gone), Until: s.Gone[len(s.Gone)-most].At.Add(time.Hour), Node: true}
+	return &Bar{UID: uid, Owner: owner, Why: PerHour, Went: len(s.Gone), Until: s.Gone[len(s.Gone)-most].At.Add(time.Hour), Node: true}
+}
+
+// barred adds the limits of a pod's owner, which only the kubelet's policy has. A pod without an owner is not recreated.
+func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
+	if bar := c.nodeLimit(s, pod.UID, pod.Owner); bar != nil {
+		return bar
 	}
-	if pod.Owner == "" {
+	if !c.Options.BreakStorms || pod.Owner == "" {
 		return nil
 	}
 	var went []time.Time
@@ -162,33 +173,15 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 	return nil
 }
 
-// TurnedAway says until when no pod of an owner starts, because one was evicted from this node; nil if it may. The
-// scheduler does not know of a hold, so only a pinned pod waits: after an [Eviction.HoldReplacement] or its second
-// eviction, for as long as the kubelet would report pressure. If its data stays, that time doubles with each eviction up to
-// an hour, and the first retry waits for room ([NoRoom]).
+// TurnedAway says until when no pod of an owner starts, because one was evicted from this node with
+// [Eviction.HoldReplacement]; nil if it may. The hold lasts as long as the kubelet would have reported pressure.
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 	last, _ := s.lastOf(owner, now)
-	rest := min(c.TransitionPeriod, time.Hour)
-	switch pinned := last.RetryAt > 0; {
-	case pinned && last.LeftData:
-		for range last.Repeats {
-			rest = min(2*rest, time.Hour)
-		}
-	case pinned && last.Repeats > 0, last.Hold:
-	default:
+	until := last.At.Add(min(c.TransitionPeriod, time.Hour))
+	if !c.Options.BreakStorms || !last.holds() || !until.After(now) {
 		return nil
 	}
-	bar := Bar{Owner: owner, Why: BackOff, Went: last.Repeats + 1, Until: last.At.Add(rest)}
-	if !c.Options.BreakStorms || !bar.Until.After(now) {
-		return nil
-	}
-	if samples := s.Trend[last.Signal]; last.LeftData && bar.Went == 1 && len(samples) > 0 {
-		bar.Why, bar.Signal, bar.RetryAt = NoRoom, last.Signal, last.RetryAt
-		if latest := samples[len(samples)-1]; latest.Available >= last.RetryAt && latest.At.Sub(last.At) >= stopTime {
-			return nil
-		}
-	}
-	return &bar
+	return &Bar{Owner: owner, Why: BackOff, Went: last.Repeats + 1, Until: until}
 }
 
 // Holds are the owners whose pods are [Config.TurnedAway], in the order of their first evictions.

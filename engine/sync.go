@@ -1,10 +1,11 @@
 package engine
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // Input is what one pass sees.
@@ -70,40 +71,61 @@ func (c Config) Sync(s State, in Input) (State, Decision) {
 			return s, d
 		}
 	}
-	d.Disks = c.assess(s, in, stats, seen)
-	for _, a := range d.Disks {
-		if t := a.EvictsAt(); a.Due() && seen[t.Signal].fresh(last, t.Signal) {
-			d.Due = merge(d.Due, []Threshold{t})
-		}
+	if c.Options.onlyCauses() {
+		return s, c.passOfCleave(d, s, in, stats, seen, last)
 	}
-	if len(d.Due) == 0 {
-		d.Outcome, d.Rule = Calm, "SYN-19"
-		return s, c.foresee(d, s, seen, last, in)
+	return s, c.passOfKubelet(d, s, in, stats, seen, last)
+}
+
+// calm ends a pass in which no threshold is handled.
+func (c Config) calm(d Decision, s State, seen Observations, last map[Signal]time.Time, in Input) Decision {
+	d.Outcome = Calm
+	d.Rule = "SYN-19"
+	if len(d.Due) > 0 {
+		d.Rule = "DisksOnly"
 	}
-	d.Choices = c.Options.choices(d.Due, seen)
-	if len(d.Choices) == 0 {
-		d.Outcome, d.Rule = Calm, "DisksOnly"
-		return s, c.foresee(d, s, seen, last, in)
+	return c.foresee(d, s, seen, last, in)
+}
+
+// plan begins the decision for a due threshold: what is deleted, and the ranking. ok is false if no pod can be ranked.
+func (c Config) plan(d Decision, s State, in Input, stats podStats, seen Observations, t Threshold) (_ Decision, ok bool) {
+	layout := c.Options.layout(*s.Layout)
+	d.Outcome = Pressure
+	d.Rule = "SYN-21"
+	d.Threshold = t
+	d.Reclaim = c.Options.Deletes(t.Signal, *s.Layout)
+	d.NeedBytes = c.need(d.Due, t, layout, seen, c.OnItsWay(s.withoutEnded(), t.Signal, seen, in.Now))
+	if !ranked(t.Signal, layout) || len(in.Pods) == 0 {
+		d.NoVictim = string(policy.NoPods)
+		return d, false
 	}
-	first := c.relieve(d, s, in, stats, seen, d.Choices[0])
-	if !c.Options.guards().MostUrgentFirst || first.Victim != nil {
-		return s, first
+	d.Ranking = c.Options.rank(t.Signal, layout, in.Pods, stats)
+	d.Hold = c.hold(s, t.Signal, layout, in)
+	d.AwaitedBytes = c.awaited(s, t, seen, in.Now)
+	return d, true
+}
+
+// orOtherDisk returns the first decision that has a victim: first, or that for the next most urgent disk. A disk that no
+// eviction can help keeps no other waiting. decide makes the decision for one threshold.
+func (c Config) orOtherDisk(first Decision, s State, seen Observations, decide func(Threshold) Decision) Decision {
+	if first.Victim != nil {
+		return first
 	}
 	layout := c.Options.layout(*s.Layout)
 	before := first
-	for _, t := range byUrgency(d.Due, seen) {
+	for _, t := range byUrgency(first.Due, seen) {
 		if t.Signal.disk(layout) == "" || t.Signal.pool(layout) == first.Threshold.Signal.pool(layout) {
 			continue
 		}
-		d.Choices = []Threshold{t}
-		other := c.relieve(d, s, in, stats, seen, t)
+		other := decide(t)
+		other.Choices = []Threshold{t}
 		other.Reclaim, other.NeedBytes = both(before, other)
 		if other.Victim != nil {
-			return s, other
+			return other
 		}
 		before = other
 	}
-	return s, first
+	return first
 }
 
 // Elsewhere returns a config and a state for shortages on filesystems other than that of d's
@@ -184,95 +206,6 @@ func (c Config) watch(s State, seen Observations, thresholds []Threshold, now ti
 		}
 	}
 	return next
-}
-
-// relieve plans how to resolve one of the due thresholds.
-func (c Config) relieve(d Decision, s State, in Input, stats podStats, seen Observations, t Threshold) Decision {
-	layout := c.Options.layout(*s.Layout)
-	d.Outcome, d.Rule, d.Threshold = Pressure, "SYN-21", t
-	d.Reclaim = c.Options.Deletes(t.Signal, *s.Layout)
-	d.NeedBytes = c.need(d.Due, t, layout, seen, c.OnItsWay(s.withoutEnded(), t.Signal, seen, in.Now))
-	if !ranked(t.Signal, layout) || len(in.Pods) == 0 {
-		d.NoVictim = "SYN-24"
-		return d
-	}
-	d.Ranking = c.Options.rank(t.Signal, layout, in.Pods, stats)
-	d.Hold, d.AwaitedBytes = c.hold(s, t.Signal, layout, in), c.awaited(s, t, seen, in.Now)
-	low := c.belowFloor(t, *s.Layout, seen)
-	switch a := c.Assessed(s, d, t.Signal); {
-	case a != nil:
-		d.Victim, d.NoVictim, d.Further, d.Barred = a.Victim, a.NoVictim, a.Further, a.Barred
-	case d.AwaitedBytes > 0:
-		d.NoVictim = "AwaitFreed"
-	case d.Hold == nil && c.Options.HoldFire:
-		d.NoVictim = "SYN-43"
-	case d.Hold != nil && d.Hold.Holds && !low:
-		d.NoVictim = "HoldFire"
-	default:
-		return c.firstRanked(d, s, in, stats, seen, low)
-	}
-	return d
-}
-
-// firstRanked picks the first pod of d's ranking that may be evicted, as the kubelet does.
-func (c Config) firstRanked(d Decision, s State, in Input, stats podStats, seen Observations, low bool) Decision {
-	t := d.Threshold
-	short := t.short(seen[t.Signal])
-	for i := range d.Ranking {
-		r := &d.Ranking[i]
-		helps := r.Usage.Sign() > 0
-		if r.Critical || d.Victim != nil && !helps {
-			continue
-		}
-		if c.Options.OnlyWhoHelps && !helps {
-			d.NoVictim = cmp.Or(d.NoVictim, "OnlyWhoHelps")
-			continue
-		}
-		if bar := c.barred(s, r.pod, in.Now); bar != nil && d.Victim == nil {
-			d.Barred = append(d.Barred, *bar)
-			if d.NoVictim = "BreakStorms"; low && !bar.Node {
-				continue
-			}
-			return d
-		} else if bar != nil {
-			continue
-		}
-		e := c.evict(r.pod, t, stats[r.UID], seen[t.Signal])
-		if d.Victim == nil {
-			d.Victim, d.NoVictim = e, ""
-		} else {
-			d.Further = append(d.Further, *e)
-		}
-		if helps {
-			short.Sub(r.Usage)
-		}
-		if !c.Options.Batch || short.Sign() <= 0 {
-			return d
-		}
-		s = s.Evicted(*e, in.Now) // the bounds count it as evicted
-	}
-	if d.Victim == nil && d.NoVictim == "" {
-		d.NoVictim = "SYN-28"
-	}
-	return d
-}
-
-// Alternatives are the decisions that the kubelet could have made instead of d, including d: one
-// for each of its Choices. s and in are the state that Sync returned with d and the input that it
-// was given.
-func (c Config) Alternatives(s State, in Input, d Decision) []Decision {
-	switch len(d.Choices) {
-	case 0:
-		return nil
-	case 1:
-		return []Decision{d}
-	}
-	stats, seen := c.Options.credible(in.Summary), c.Options.believed(in.Summary.Observe())
-	out := make([]Decision, len(d.Choices))
-	for i, t := range d.Choices {
-		out[i] = c.relieve(Decision{Overwritten: d.Overwritten, Due: d.Due, Choices: d.Choices}, s, in, stats, seen, t)
-	}
-	return out
 }
 
 // EvictionOf is how another pod of d's ranking would be evicted: when Victim has ended already, or

@@ -157,7 +157,7 @@ func TestWhoIsEvicted(t *testing.T) {
 		"a larger file that is measured late":        {with(35*gib, filler, actor{Pod: writer, layer: file(21*gib, 200, forever), late: 3}), "writer"},
 		"another pod's spike":                        {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, 204)}), ""},
 		"a spike that stays":                         {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, forever)}), "filler"},
-		"a small filler, and the host goes on":       {story{room: 1200 * mib, seconds: 225, pods: []actor{large, api}, host: fast}, FreesTooLittle},
+		"a small filler, and the host goes on":       {story{room: 1200 * mib, seconds: 225, pods: []actor{large, api}, host: fast}, "large"},
 		"the same if the host has stopped":           {story{room: 1200 * mib, pods: []actor{small, api}, host: file(600*mib, 200, forever)}, "api"},
 		"the same if the kubelet would take it, too": {story{room: 1200 * mib, pods: []actor{small, api}, host: fast}, "api"},
 		"an idle pod's old files are measured just before the line": {
@@ -181,7 +181,7 @@ func TestWhoIsEvicted(t *testing.T) {
 		"a leak that leaves room":                       {with(gib, leak, api), ""},
 		"old data within its request":                   {with(500*mib, actor{Pod: request("leak", "21Gi"), layer: leak.layer}, api), "api"},
 		"old data of an important pod":                  {with(500*mib, actor{Pod: important("leak"), layer: leak.layer}, api), "api"},
-		"a leak whose room the host would use up":       {story{room: 5 * gib, pods: []actor{leak}, host: fast}, "HoldFire"},
+		"a leak whose room the host would use up":       {story{room: 5 * gib, pods: []actor{leak}, host: fast}, "leak"},
 		"a leak beside a larger writer without figures": {with(20*gib, leak, actor{Pod: writer, layer: file(21*gib, 200, forever), measuredFrom: forever}), "HoldFire"},
 
 		// The kubelet's order.
@@ -293,29 +293,6 @@ func TestASoftEviction(t *testing.T) {
 	}
 }
 
-// A replica of the writer has just been evicted.
-func TestAnOwnersLimitCostsNoOtherPod(t *testing.T) {
-	t.Parallel()
-	for priority, want := range map[int32]string{0: "none", 1000: "writer"} {
-		n, writer := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=90s"), named("writer")
-		n.Options, n.HoldFloor, writer.Priority = Cleave(), 0.5, &priority
-		st := story{room: 500 * mib, pods: []actor{{Pod: named("idle"), layer: always(100 * mib)}, {Pod: writer, layer: steadily(50*mib, 200, forever)}}}
-		if priority == 0 { // another cause does not go in its place
-			st.room, st.pods = st.room+3*gib, append(st.pods, actor{Pod: named("api"), layer: file(3*gib, 10, forever)})
-		}
-		var d Decision
-		for second := range int64(302) {
-			if second == 260 {
-				n.Gone = []Departure{{UID: "replica", Owner: writer.Owner, At: start.Add(260 * time.Second)}}
-			}
-			n.State, d = n.Sync(n.State, st.input(n, second))
-		}
-		if victim(d) != want {
-			t.Errorf("at priority %d: %s is evicted (%s), want %s", priority, victim(d), d.NoVictim, want)
-		}
-	}
-}
-
 // Two pods fill hostPaths. What the first leaves behind is not the host's, and does not hide the second.
 func TestTheNextWriterIsSeenAfterAnEviction(t *testing.T) {
 	t.Parallel()
@@ -344,62 +321,6 @@ func TestABudgetThatHasRefused(t *testing.T) {
 		if _, d := n.Sync(n.State, st.input(n, 370)); victim(d) != "writer" {
 			t.Errorf("the budget is not asked again: %s", d.NoVictim)
 		}
-	}
-}
-
-// The transition period is 5 min. The pod went below 10 GiB, and has left its data.
-func TestEveryHoldEnds(t *testing.T) {
-	t.Parallel()
-	for name, tc := range map[string]struct {
-		retryAt            int64
-		evictions, seconds int
-		available          int64
-		held               bool
-	}{
-		"a pod that can run elsewhere never waits": {0, 2, 1, 9 * gib, false},
-		"one that can't is tried again":            {10 * gib, 1, 10, 10 * gib, false},
-		"but not below the line":                   {10 * gib, 1, 10, 10*gib - 1, true},
-		"until the period has ended":               {10 * gib, 1, 300, 9 * gib, false},
-		"the second time it waits":                 {10 * gib, 2, 599, 20 * gib, true},
-		"twice as long":                            {10 * gib, 2, 600, 9 * gib, false},
-		"never more than an hour":                  {10 * gib, 9, 3600, 9 * gib, false},
-	} {
-		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		for range tc.evictions {
-			n.State = n.Evicted(Eviction{Owner: "owner", RetryAt: tc.retryAt, Subject: LastingData(NodeFSAvailable, Single), Cause: Cause(NodeFSAvailable)}, start)
-		}
-		n.disk(tc.seconds, tc.available)
-		if holds := n.Holds(n.State, start.Add(time.Duration(tc.seconds)*time.Second)); (len(holds) == 1) != tc.held {
-			t.Errorf("%s: %+v", name, holds)
-		}
-	}
-}
-
-// A pinned pod is evicted for its buffer in a hostPath, which only its successor can drain. The reserve is 512 MiB.
-func TestASuccessorMayDrainItsBuffer(t *testing.T) {
-	t.Parallel()
-	for rate, held := range map[int64]bool{50 * mib: false, 200 * mib: true} {
-		shipper := Pod{UID: "shipper", Owner: "DaemonSet shipper", Pinned: true}
-		n, d, room := story{room: 5 * gib, pods: []actor{{Pod: shipper, hostPath: steadily(rate, 200, forever)}}}.play(t)
-		n.State = n.Evicted(*d.Victim, start.Add(400*time.Second))
-		n.disk(403, 10*gib+room-2*rate)
-		if bar := n.TurnedAway(n.State, shipper.Owner, start.Add(403*time.Second)); (bar != nil) != held {
-			t.Errorf("after %d MiB a second: %+v", rate/mib, bar)
-		}
-	}
-}
-
-// Each pod is evicted as soon as it may start, so that the first evictions are more than an hour ago in the end.
-func TestHoldsKeepDoubling(t *testing.T) {
-	t.Parallel()
-	c, s, now := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}, State{}, start
-	for _, minutes := range []time.Duration{5, 10, 20, 40, 60} {
-		s = s.Evicted(Eviction{Owner: "owner", RetryAt: gib, Subject: LastingData(NodeFSAvailable, Single)}, now)
-		until := c.TurnedAway(s, "owner", now).Until
-		if until.Sub(now) != minutes*time.Minute {
-			t.Errorf("held for %s, want %d min", until.Sub(now), minutes)
-		}
-		now = until
 	}
 }
 

@@ -375,7 +375,11 @@ func (t Timeline) WriteText(w io.Writer, _ time.Time) error {
 		if who := cmp.Or(e.Pod, e.UID); who != "" {
 			what = who + " " + what
 		}
-		out.Printf("%-20s  %-9s  %s\n", at, termtext.Name(e.What), termtext.Name(what))
+		kind := e.What
+		if kind == Held {
+			kind = "had" // a pod that is held may not start
+		}
+		out.Printf("%-20s  %-9s  %s\n", at, termtext.Name(kind), termtext.Name(what))
 	}
 	if t.Note != "" {
 		out.Printf("! %s\n", termtext.Name(t.Note))

@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // amount formats a number in a signal's unit.
@@ -100,7 +101,11 @@ func shortage(r record.Record) string {
 	if !evicts && d.Outcome == engine.Foreseen {
 		acts = "cleave reclaims"
 	}
-	text := fmt.Sprintf("%s: %s; %s below %s", t.Signal, Free(t.Signal, o), acts, figure(t.Signal, least.Value()))
+	free := Free(t.Signal, o)
+	if t.Signal.Resource() == engine.EphemeralStorage {
+		free += termtext.Gap(uint64(max(o.Available, 0)), uint64(max(least.Value(), 0)))
+	}
+	text := fmt.Sprintf("%s: %s; %s below %s", t.Signal, free, acts, figure(t.Signal, least.Value()))
 	if !t.Hard() {
 		text += " after " + t.Grace.String()
 	}
@@ -173,48 +178,48 @@ func NoVictim(d engine.Decision) string {
 	if d.Victim != nil {
 		return ""
 	}
-	switch d.NoVictim {
-	case "SYN-24":
+	switch policy.Reason(d.NoVictim) {
+	case policy.NoPods:
 		return "there is no pod to rank"
-	case "SYN-28":
+	case policy.AllCritical:
 		return "all pods are static or critical"
-	case "HoldFire":
+	case policy.HostIsCause:
 		if d.Hold.OnlyLate() {
 			return "the latest writes are not measured yet"
 		}
 		return "most of the growth belongs to no pod"
-	case "AwaitFreed":
+	case policy.Releasing:
 		if d.AwaitedBytes == 0 {
 			return "the filesystem is still releasing what was deleted"
 		}
 		return fmt.Sprintf("the filesystem is still releasing %s", amount(d.Threshold.Signal, d.AwaitedBytes))
-	case "OnlyWhoHelps":
+	case policy.NoCause:
 		return "none of the running pods is known to have caused the shortage"
 	case "Priority":
 		return "a pod of lower priority than the largest writer has written, too, so the kubelet's order decides"
-	case "Protected":
+	case policy.CauseProtected:
 		return "the pod that has caused the shortage may not be evicted"
 	case "JudgeOwnFilesystem":
 		return "the disk is above the threshold again"
-	case "SYN-43":
+	case policy.NoHistory:
 		return "there is too little usage history since the start"
-	case "BreakStorms":
+	case policy.EvictionLimit:
 		for _, b := range slices.Backward(d.Barred) {
 			if protection(b.Why) == "" {
 				return pause(b)
 			}
 		}
 		return "the eviction rate limit is reached"
-	case "Forecast":
+	case policy.Forecast:
 		return "the threshold is not reached yet"
-	case engine.Measuring:
+	case policy.Measuring:
 		return "the line was crossed a moment ago: the shortage may end by itself, and the latest writes are being measured"
-	case engine.LeftToKubelet:
+	case policy.KubeletIsRight:
 		return "that is left to the kubelet, which picks the same pod as with current figures"
 	case "Spike":
 		return "others have written in the last seconds, and the shortage may end without an eviction"
 	default:
-		return d.NoVictim // of a later engine
+		return d.NoVictim // a clause, or of a later engine
 	}
 }
 

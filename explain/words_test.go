@@ -2,7 +2,6 @@ package explain
 
 import (
 	"os"
-	"path/filepath"
 	"regexp"
 	"testing"
 
@@ -25,20 +24,15 @@ func TestRounded(t *testing.T) {
 // TestEachReasonHasWords fails when the engine spares pods for a reason that has no text here.
 func TestEachReasonHasWords(t *testing.T) {
 	t.Parallel()
-	files, err := filepath.Glob("../engine/*.go")
+	source, err := os.ReadFile("../internal/policy/reason.go")
 	if err != nil {
 		t.Fatal(err)
 	}
 	found := 0
-	for _, file := range files {
-		source, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range regexp.MustCompile(`\.NoVictim = "([^"]+)"`).FindAllStringSubmatch(string(source), -1) {
-			if found++; NoVictim(engine.Decision{NoVictim: m[1]}) == m[1] {
-				t.Errorf("%s: NoVictim has no words for %s", file, m[1])
-			}
+	for _, m := range regexp.MustCompile(`Reason = "([^" ]+)"`).FindAllStringSubmatch(string(source), -1) { // the others are clauses
+		found++
+		if NoVictim(engine.Decision{NoVictim: m[1]}) == m[1] {
+			t.Errorf("NoVictim has no words for %s", m[1])
 		}
 	}
 	if found == 0 {

@@ -31,7 +31,7 @@ func examples(t testing.TB) []string {
 }
 
 // unhelped are the examples that show a limit of cleave: the same pods are evicted as without it.
-var unhelped = []string{"container-limit.yaml", "host-process.yaml", "storm.yaml"}
+var unhelped = []string{"container-limit.yaml", "host-process.yaml"}
 
 // TestExamples plays each example under both profiles, with the same settings. Each has expectations
 // for both, and the outcomes must differ unless the example is listed as unhelped.

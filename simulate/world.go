@@ -21,7 +21,7 @@ import (
 
 // World converts a scenario for the simulator.
 func World(s *scenario.Scenario) *sim.World {
-	w := &sim.World{Lasts: s.Lasts, PullBytesPerSecond: s.PullBytesPerSecond, Kubelet: kubelet(s), Cleave: cleave(s)}
+	w := &sim.World{Lasts: s.Lasts, SpareNode: s.SpareNode, PullBytesPerSecond: s.PullBytesPerSecond, Kubelet: kubelet(s), Cleave: cleave(s)}
 	disks, images := map[string]int{}, map[string]int{}
 	for i, f := range s.Filesystems {
 		disks[f.Name] = i

@@ -1,8 +1,9 @@
-# A controller recreates an evicted pod at once, and the new one writes what the
-# old one wrote. Nothing is won by evicting it more often.
+# A controller recreates an evicted pod at once, and the new one would write what
+# the old one wrote. It has to go to another node.
 version: 1
-title: A pod is evicted and recreated all day
-lasts: 2h
+title: The replacement of an evicted pod goes to another node
+lasts: 20m
+spareNode: true
 filesystems:
   disk: {size: 100Gi, inodes: 6553600, used: 60Gi}
 images:
@@ -16,9 +17,13 @@ pods:
         image: app
         writes:
         - {to: layer, bytesPerSecond: 400Mi, atMost: 25Gi}
-kubelet:
-  # Without it the kubelet would reject the pod for five minutes each time.
-  evictionPressureTransitionPeriod: 10s
+  # It can run only on this node, and comes a minute after the eviction.
+  agent:
+    owner: DaemonSet default/agent
+    starts: 2m
+    anewAfter: 1m
+    containers:
+      app: {image: app}
 expect:
-  kubelet: {evictionsAtLeast: 87}
-  cleave: {evictionsAtMost: 87}
+  kubelet: {evicted: [greedy], evictionsAtMost: 1}
+  cleave: {evicted: [greedy], evictionsAtMost: 1}

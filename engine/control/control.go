@@ -2,8 +2,8 @@
 // function from a state and an event to the next state and the actions to take. `cleave serve` runs
 // it against a real node, and engine/sim against a simulated one.
 //
-// Package engine decides what is short and which pod should go. This package decides when to ask it,
-// and in which order to act:
+// Package engine finds what is short and which pod has caused it, and internal/policy decides what is done. This
+// package gathers the facts for both, and carries out the verdict:
 //
 //   - The filesystems are polled ten times a second, and less often far from all thresholds.
 //     A pass begins when available space nears a threshold, or when the engine's rest is over.

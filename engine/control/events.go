@@ -31,6 +31,8 @@ type Observed struct {
 	KubeletWaits bool
 	// Wait is the state of the kubelet's calls; nil if they don't come through cleave, or may not wait.
 	Wait *Wait
+	// PullsStopping says that pulls have made a disk short, and are being stopped.
+	PullsStopping bool
 	// Err says that the node could not be observed, and nothing can be decided.
 	Err error
 }

@@ -34,57 +34,50 @@ func (s State) Leaving() (uids []string) {
 	return uids
 }
 
+// mayEvict is [policy.Facts.MayEvict].
 func (c *controller) mayEvict() bool {
-	return c.settings.Evict && !c.dryRun() && !c.now.Before(c.evictions.notBefore)
-}
-
-// tooEarly says that the pass's victim has to wait for the kubelet.
-func (c *controller) tooEarly(e Observed) bool {
-	d := c.pass.record.Decision
-	switch v := d.Victim; {
-	case v == nil || !v.InPass:
+	if !c.settings.Evict || c.dryRun() {
 		return false
-	case c.relief.lagging:
-		return !e.KubeletWaits
-	case e.Wait != nil && !e.Wait.spent:
-		return !e.KubeletWaits || v.Deferred && e.Wait.mayDefer(c.now) || v.WithPressure && !e.Wait.endsInPressure(c.relief)
-	default: // no pass waits, so only time shows that the kubelet has seen the shortage
-		return (v.WithPressure || v.Deferred) && slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool {
-			return m.Threshold.Same(d.Threshold) && c.now.Sub(m.Since) < WaitLimit
-		})
 	}
+	// What keeps a pod from a soft eviction does not keep it from a hard one.
+	backOffIsVoid := c.evictions.softFailed && c.passIsHard()
+	return backOffIsVoid || !c.now.Before(c.evictions.notBefore)
 }
 
-func (c *controller) evictionMayFollow(d engine.Decision) bool {
-	return d.Victim != nil && c.mayEvict() && !c.pass.early && len(c.evictions.leaving) == 0
+// passIsHard reports whether the pass is about a hard threshold, or about pods' own limits.
+func (c *controller) passIsHard() bool {
+	d := c.pass.record.Decision
+	return d.Outcome == engine.OverLimit || d.Threshold.Hard()
 }
 
-// evict evicts the pods of the pass's decision, unless a fact is missing or a pod of another decision is
-// being evicted.
+// evictOverLimit evicts the pods that exceed their own limits. `cleave serve` leaves those to the kubelet.
+func (c *controller) evictOverLimit() {
+	c.pass.held = c.pass.incomplete
+	if c.pass.held == "" && c.mayEvict() && len(c.evictions.leaving) == 0 {
+		c.evict(c.pass.record.Decision.Limits)
+	}
+	c.report()
+}
+
+// evict begins to evict the pods of the pass's decision.
 func (c *controller) evict(pods []engine.Eviction) {
-	p, ev := &c.pass, &c.evictions
-	if p.held = p.incomplete; p.held != "" || c.dryRun() {
-		return
-	}
-	leaving := c.Leaving()
-	for _, uid := range leaving {
-		if !slices.ContainsFunc(pods, func(e engine.Eviction) bool { return e.UID == uid }) {
-			return
-		}
-	}
-	d := p.record.Decision
-	hard := d.Outcome == engine.OverLimit || d.Threshold.Hard()
-	if hard && ev.softFailed { // what keeps a pod from a soft eviction does not keep it from a hard one
-		*ev = evictions{leaving: ev.leaving}
+	r := &c.pass.record
+	d := r.Decision
+	if c.evictions.softFailed && c.passIsHard() {
+		c.evictions = evictions{}
 	}
 	for _, e := range pods {
-		if !c.mayEvict() || slices.Contains(leaving, e.UID) {
-			continue
+		// This eviction replaces one of the kubelet, which asks no disruption budget.
+		_, refused := c.engine.Refused[e.UID]
+		overridesBudget := refused && c.relief.misled
+		l := Leaving{
+			Eviction: e, Hard: c.passIsHard() || overridesBudget, Told: c.now,
+			Signal: d.Threshold.Signal, HadBytes: d.UsageOf(e.UID), AvailableBytes: e.Available,
 		}
-		_, refused := c.engine.Refused[e.UID] // the kubelet asks no budget
-		l := Leaving{Eviction: e, Hard: hard || refused && c.config.KubeletLag > 0, Told: c.now, Signal: d.Threshold.Signal, HadBytes: d.UsageOf(e.UID), AvailableBytes: e.Available}
-		p.record.Evicted = append(slices.Clip(p.record.Evicted), record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes(), Requested: true, Refusable: l.refusable()})
-		ev.leaving, c.engine = append(slices.Clip(ev.leaving), l), c.engine.Evicted(e, c.now)
+		evicted := record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes(), Requested: true, Refusable: l.refusable()}
+		r.Evicted = append(slices.Clip(r.Evicted), evicted)
+		c.evictions.leaving = append(slices.Clip(c.evictions.leaving), l)
+		c.engine = c.engine.Evicted(e, c.now)
 		c.do(Evict{Leaving: l, Rule: d.Rule})
 	}
 }

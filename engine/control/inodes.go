@@ -5,6 +5,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // No plan knows how many inodes an item frees. So a reclaim for inodes observes the node after each image, and
@@ -48,9 +49,16 @@ func (c *controller) counted(e Observed) {
 // be due by now. The next pass goes on deleting.
 func (c *controller) losing(seen engine.Observations) bool {
 	r := c.pass.reclaim.record
-	d, signal := r.Decision, r.Decision.Threshold.Signal
-	soon := d.Outcome == engine.Foreseen || d.NoVictim == engine.Measuring || c.pass.early
-	return (c.evictionMayFollow(d) || soon && c.mayEvict()) && seen[signal].Available < r.Input.Summary.Observe()[signal].Available
+	signal := r.Decision.Threshold.Signal
+	if seen[signal].Available >= r.Input.Summary.Observe()[signal].Available {
+		return false
+	}
+	if c.pass.stage != reclaiming || !c.mayEvict() {
+		return false
+	}
+	verdict := c.withoutGarbage()
+	soon := []policy.Reason{policy.Forecast, policy.Measuring, policy.NextPass, policy.PressureNeeded}
+	return verdict.Action == policy.Evict || slices.Contains(soon, verdict.Reason)
 }
 
 func (c *controller) endInodeStep(err error) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 const (
@@ -44,13 +45,14 @@ type pass struct {
 	record record.Record
 	// incomplete is [Observed.Incomplete].
 	incomplete string
-	// early says that the victim may not go yet.
-	early   bool
+	// garbage, kubelet and pulls are facts for the policy.
+	garbage policy.Garbage
+	kubelet policy.Kubelet
+	pulls   policy.Pulls
 	reclaim reclaim
 	// held is [Report.Held].
 	held string
-	// again says that the disk is still short although the deletions should have been enough, or that they have
-	// outlasted the ranking.
+	// again says that the next pass follows at once.
 	again bool
 }
 
@@ -70,118 +72,180 @@ func (c *controller) observed(e Observed) {
 	case observingOthers:
 		c.reclaimOthers(e)
 	default:
-		c.decide(e)
+		c.assess(e)
 	}
 }
 
-// decide asks the engine about a new observation.
-func (c *controller) decide(e Observed) {
+// assess asks the engine about a new observation.
+func (c *controller) assess(e Observed) {
 	if e.Err != nil {
 		c.polls.watermarks = nil // they are outdated, and would have every poll start a pass
-		c.pass, c.relief, c.polls.nextPass = pass{}, Relief{}, c.polls.lastPass.Add(blindRest)
+		c.polls.nextPass = c.polls.lastPass.Add(blindRest)
+		c.pass = pass{}
+		c.relief = Relief{}
 		return
 	}
-	c.config, c.images, c.since = c.reclaims.withHorizon(e.Config, c.now), e.Images, e.Since
-	r, trend := c.newRecord(e.Input), c.engine.Trend
-	if r.Config, r.State = c.config, c.engine; c.comingIn(e.Input) {
+	c.config = c.reclaims.withHorizon(e.Config, c.now)
+	c.images = e.Images
+	c.since = e.Since
+
+	r := c.newRecord(e.Input)
+	r.Config = c.config
+	r.State = c.engine
+	if c.comingIn(e.Input) {
 		r.State.Trend = c.polls.trend // polls notice it sooner than passes
 	}
 	r.Next, r.Decision = c.config.Sync(r.State, r.Input)
-	if c.engine = r.Next; c.config.Options.Forecast && r.Input.Summary != nil {
+
+	trend := c.engine.Trend
+	c.engine = r.Next
+	if c.config.Options.Forecast && r.Input.Summary != nil {
 		c.engine.Trend = trend.Add(r.Input.Summary.Observe(), r.Input.Now) // a forecast for the day needs more than the last second
 	}
 	c.pass = pass{stage: observing, record: r, incomplete: e.Incomplete}
 	c.beginRelief()
-	c.pass.early = c.tooEarly(e)
-	c.act()
-}
-
-// act begins to carry out the pass's decision.
-func (c *controller) act() {
-	d := c.pass.record.Decision
-	if c.do(Decided{c.pass.record.Input, d}); d.Outcome != engine.Pressure {
+	c.noteCalls(e)
+	c.do(Decided{r.Input, r.Decision})
+	if r.Decision.Outcome != engine.Pressure {
 		c.reclaims.failures = 0 // nothing has to be repeated
 	}
+	if r.Decision.Outcome == engine.OverLimit {
+		c.evictOverLimit()
+		return
+	}
+	c.carryOut()
+}
+
+// carryOut takes the action that the policy wants. It is called again whenever the pass has learned a fact.
+func (c *controller) carryOut() {
+	p := &c.pass
+	d := p.record.Decision
+	verdict := c.verdict()
 	switch {
-	case d.Outcome == engine.OverLimit:
-		c.evict(d.Limits)
+	case verdict.Action == policy.Delete:
+		c.delete(verdict.Reason)
+		return
+	case verdict.Action == policy.Evict:
+		c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
+	case verdict.Reason == policy.Unmeasured && d.Victim != nil:
+		p.held = p.incomplete
+	case verdict.Reason == policy.KubeletDeletes:
+		p.held = string(verdict.Reason)
+		p.noteKubeletDeletes()
+	}
+	c.report()
+}
+
+// delete begins the pass's reclaim. A pass has only one.
+func (c *controller) delete(reason policy.Reason) {
+	p := &c.pass
+	switch {
+	case p.garbage != policy.Untried:
+		p.again = true
 		c.report()
-	case c.settings.Passive && !c.evictionMayFollow(d):
-		c.report()
-	case d.Outcome == engine.Foreseen:
-		c.pass.stage = checkingPulls
-		c.do(CheckPulls{d.Threshold.Signal})
-	case d.Outcome == engine.Pressure:
-		c.beginReclaim(reclaiming, c.pass.record)
+	case reason == policy.Forecast && p.stage != checkingPulls:
+		p.stage = checkingPulls
+		c.do(CheckPulls{p.record.Decision.Threshold.Signal})
 	default:
-		c.report()
+		c.beginReclaim(reclaiming, p.record)
 	}
 }
 
 func (c *controller) pullsChecked(fit bool) {
 	if fit {
-		c.report()
-		return
+		c.pass.pulls = policy.PullsFit
 	}
-	c.beginReclaim(reclaiming, c.pass.record)
+	c.carryOut()
 }
 
 // reclaimed continues a pass after its reclaim.
 func (c *controller) reclaimed() {
-	p, done := &c.pass, c.pass.reclaim
+	p := &c.pass
+	done := p.reclaim
 	if p.stage == reclaimingOthers {
 		c.do(Report{Record: done.record, Acted: done.acted(), News: done.acted()})
 		c.endPass()
 		return
 	}
 	p.record = done.record
-	switch d := p.record.Decision; {
+	d := p.record.Decision
+	switch {
 	case d.Outcome != engine.Pressure: // what has failed is retried when the disk is short
-		c.report()
-	case errors.Is(done.err, ErrUnknown) || done.err != nil && c.reclaims.failures < retries:
+		p.garbage = policy.PartlyTried
+	case c.reclaimFailed():
 		c.reclaims.failures++
-		p.held = done.err.Error() // no pod is evicted because a plan failed, or because there is none
-		c.report()
+		p.held = done.err.Error()
+		p.garbage = c.garbageAfterFailure()
 	case len(d.Reclaim) > 0 && !c.dryRun():
-		c.reclaims.failures, p.stage = 0, verifying
+		c.reclaims.failures = 0
+		p.stage = verifying
 		c.do(Observe{})
+		return
 	default:
 		c.reclaims.failures = 0
-		c.stillShort()
+		p.garbage = c.garbageLeft()
 	}
+	c.carryOut()
 }
 
-// verified decides by a second observation whether the reclaim was enough.
+// reclaimFailed reports whether the pass's reclaim has to be repeated before a pod may be evicted.
+func (c *controller) reclaimFailed() bool {
+	err := c.pass.reclaim.err
+	if errors.Is(err, ErrUnknown) {
+		return true
+	}
+	return err != nil && c.reclaims.failures < retries
+}
+
+func (c *controller) garbageAfterFailure() policy.Garbage {
+	if c.reclaims.failures <= retries || errors.Is(c.pass.reclaim.err, ErrOthersRemove) {
+		return policy.MayBeEnough
+	}
+	return policy.Unknown
+}
+
+// verified takes the observation after the pass's reclaim.
 func (c *controller) verified(e Observed) {
-	r := &c.pass.record
-	c.pass.early = c.pass.early || c.tooEarly(e) // the kubelet may have gone on meanwhile
+	p := &c.pass
+	c.noteCalls(e) // the kubelet may have gone on meanwhile
 	if e.Err == nil {
-		r.After = e.Input.Summary
+		p.record.After = e.Input.Summary
 	}
-	r.Verdict = &record.Verdict{Freed: c.engine.Freed}
-	if r.Verdict.Resolved, r.Verdict.Still = c.config.Resolved(c.engine, r.Decision, r.After); r.Verdict.Resolved {
-		c.report()
-		return
+	verdict := &record.Verdict{Freed: c.engine.Freed}
+	verdict.Resolved, verdict.Still = c.config.Resolved(c.engine, p.record.Decision, p.record.After)
+	p.record.Verdict = verdict
+	if verdict.Resolved {
+		p.garbage = policy.MayBeEnough
+	} else {
+		p.garbage = c.garbageLeft()
 	}
-	c.stillShort()
+	c.carryOut()
 }
 
-// stillShort evicts the decision's victim, unless the next pass may know better.
-func (c *controller) stillShort() {
-	p, d := &c.pass, c.pass.record.Decision
-	outrun := p.reclaim.err == nil && d.NeedBytes != nil && promised(p.record.Steps) >= *d.NeedBytes
-	stale := p.reclaim.acted() && c.now.Sub(p.record.Input.Now) > rankedFor
-	switch p.again = outrun || stale; {
+// garbageLeft says what a reclaim has left that has not ended the shortage.
+func (c *controller) garbageLeft() policy.Garbage {
+	p := &c.pass
+	need := p.record.Decision.NeedBytes
+	outrun := p.reclaim.err == nil && need != nil && promised(p.record.Steps) >= *need
+	rankingIsOld := p.reclaim.acted() && c.now.Sub(p.record.Input.Now) > rankedFor
+	p.again = outrun || rankingIsOld
+	switch {
 	case p.again:
+		return policy.MayBeEnough
 	case p.kubeletSuffices(p.record):
-		p.held = "the kubelet can end the shortage by deleting images, which cleave may not"
-		i := slices.IndexFunc(p.record.Steps, func(s record.Step) bool { return s.Error == p.reclaim.left.Error() })
-		p.record.Steps = slices.Clone(p.record.Steps)
-		p.record.Steps[i].Error += ". No pod is evicted while the kubelet can free enough"
-	case d.Victim != nil && !p.early:
-		c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
+		return policy.EnoughForKubelet
+	case !p.reclaim.exhaustive:
+		return policy.PartlyTried
+	default:
+		return policy.Exhausted
 	}
-	c.report()
+}
+
+// noteKubeletDeletes adds to the record that images which only the kubelet may delete have spared a pod.
+func (p *pass) noteKubeletDeletes() {
+	i := slices.IndexFunc(p.record.Steps, func(s record.Step) bool { return s.Error == p.reclaim.left.Error() })
+	p.record.Steps = slices.Clone(p.record.Steps)
+	p.record.Steps[i].Error += ". No pod is evicted while the kubelet can free enough"
 }
 
 // reportKey is the part of a pass's outcome that is compared to see whether a report is new.
@@ -239,7 +303,7 @@ func (c *controller) endPass() {
 		seen := in.Summary.Observe()
 		lines := slices.Clone(c.config.Thresholds)
 		for _, a := range p.record.Decision.Disks {
-			if lines = append(lines, a.EvictsAt()); a.NoVictim == engine.Measuring {
+			if lines = append(lines, a.EvictsAt()); policy.Reason(a.NoVictim) == policy.Measuring {
 				rest = measuringRest
 			} else if a.Short() || a.Due() {
 				rest = min(rest, blindRest)

@@ -18,7 +18,9 @@ type PullDisk struct {
 	DiscardsDownloads bool
 	// Guarded says that pods suffer when it is short: they write there, or it has a threshold.
 	Guarded bool
-	// KubeletWaits says that a pass of the kubelet waits.
+	// KubeletWaits is ignored.
+	//
+	// Deprecated: pulls are judged alike within a pass of the kubelet and outside.
 	KubeletWaits bool
 	// Available is what the kubelet sees. Root can write Reserved more, and deleting frees at most
 	// Reclaimable. Speed is what it loses in a second.

@@ -38,8 +38,9 @@ type Pull struct {
 	Held     map[engine.Signal]int64
 	// Movable says that its pod goes to another node if the pull is stopped, at no cost to its owner.
 	Movable bool
-	// InPass says that it may use half of the hard threshold, except during a pass of the kubelet. That is for a Job, which a stop
-	// would cost an attempt: the kubelet evicts a pod that still pulls first (RANK-8), but one that has started may complete before its turn.
+	// InPass is ignored.
+	//
+	// Deprecated: a Job's pull is judged like any other.
 	InPass bool
 	// Least and Likely estimate all that it writes. Written is measured. Each is zero while unknown.
 	Least, Likely, Written PullSize
@@ -79,9 +80,6 @@ func (p Pull) held(d PullDisk, room int64) int64 {
 	if p.Earlier.On.Signal == d.Signal && d.kept(p.Likely) > room+p.Held[d.Signal] {
 		return 0
 	}
-	if p.InPass && !d.KubeletWaits {
-		return max(p.Held[d.Signal], d.Hard/2)
-	}
 	return p.Held[d.Signal]
 }
 
@@ -90,7 +88,9 @@ func (p Pull) held(d PullDisk, room int64) int64 {
 type PullRefusal struct {
 	On                  PullDisk
 	Need, Room, Written int64
-	// InPass says that pulls alone have made the disk short, and that the kubelet was about to evict their pods (RANK-8).
+	// InPass is false.
+	//
+	// Deprecated: pulls are judged alike within a pass of the kubelet and outside.
 	InPass bool
 }
 
@@ -140,7 +140,9 @@ type PullVerdict struct {
 	FreeOn    PullDisk
 	// Cancels has one pull of each image whose pulls are cancelled, Cause among them.
 	Cancels map[int]PullRefusal
-	// UntilPass says that pulls which go on below the hard threshold have to be judged again in the kubelet's next pass.
+	// UntilPass is false.
+	//
+	// Deprecated: no pull goes on until the kubelet's next pass.
 	UntilPass bool
 	// StartOver is empty.
 	//
@@ -175,14 +177,8 @@ func WatchPulls(now time.Time, running []Pull, d PullDisk, disks []PullDisk) (v 
 	if len(order) == 0 {
 		return v
 	}
-	if d.crowdedOut(running, order) {
-		running = slices.Clone(running)
-		for i, p := range running {
-			running[i].InPass = p.InPass || !p.Movable
-		}
-	}
-	v.UntilPass = d.Available < d.Hard && !d.KubeletWaits && slices.ContainsFunc(running, func(p Pull) bool { return p.InPass })
-	if v.Cause = order[len(order)-1]; d.exhausted(running, now.Add(-pullExhaustedFor)) {
+	v.Cause = order[len(order)-1]
+	if d.exhausted(running, now.Add(-pullExhaustedFor)) {
 		v.Cancels = d.excess(running, order)
 	}
 	for _, i := range order {
@@ -200,16 +196,21 @@ func WatchPulls(now time.Time, running []Pull, d PullDisk, disks []PullDisk) (v 
 	return v
 }
 
-// crowdedOut says that the pulls would fit but for what others have written meanwhile. That may be a temporary file, which
-// the kubelet never sees.
-func (d PullDisk) crowdedOut(running []Pull, order []int) bool {
-	left := d.found(running) - d.Hard
+// areCrowdedOut reports whether the pulls would fit but for what others have written meanwhile. The shortage is then that
+// of the others, and may be a temporary file that the kubelet never sees. Less than half of the margin may be an error
+// in measuring the pulls.
+func (d PullDisk) areCrowdedOut(running []Pull, order []int) bool {
+	found := d.found(running)
+	left := found - d.Hard
+	byOthers := found - d.Available
 	for _, i := range order {
-		if left -= d.kept(running[i].Written); running[i].Written.Partial {
+		if running[i].Written.Partial {
 			return false
 		}
+		left -= d.expected(running[i])
+		byOthers -= d.of(running[i].Written)
 	}
-	return left >= d.Margin/2
+	return left >= 0 && byOthers > d.Margin/2
 }
 
 // expected is what a pull will probably have added to the disk in the end.
@@ -257,10 +258,10 @@ func (d PullDisk) excess(running []Pull, order []int) (out map[int]PullRefusal) 
 	for _, i := range order {
 		room, taken = room+d.of(running[i].Written), taken+d.kept(running[i].Written)
 	}
-	if d.Hard == 0 || taken <= room {
+	if d.Hard == 0 || taken <= room || d.areCrowdedOut(running, order) {
 		return nil
 	}
-	first, inPass := true, d.KubeletWaits && d.Available < d.Hard && !d.crowdedOut(running, order)
+	first := true
 	for _, i := range order {
 		p := running[i]
 		written, need := d.kept(p.Written), d.expected(p)
@@ -273,7 +274,7 @@ func (d PullDisk) excess(running []Pull, order []int) (out map[int]PullRefusal) 
 			}
 			room, first = room-need, false
 		} else {
-			out = with(out, i, PullRefusal{On: d, Need: max(d.kept(p.Least), written), Room: max(0, room), Written: written, InPass: inPass})
+			out = with(out, i, PullRefusal{On: d, Need: max(d.kept(p.Least), written), Room: max(0, room), Written: written})
 		}
 	}
 	return out

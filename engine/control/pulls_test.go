@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -49,11 +48,9 @@ func TestWatchPulls(t *testing.T) {
 		"at the threshold":           {[]Pull{last("a", 300, 999)}, 100, "go on"},
 		"below the threshold":        {[]Pull{last("a", 300, 0)}, 99, "cancel [0]"},
 		"nothing left 10 s ago":      {[]Pull{large.Exhausted(pullDisk(0), now.Add(-10*time.Second))}, 99, "free 21 for 0"},
-		"others have taken its room": {[]Pull{last("a", 200, 0)}, 50, "go on until a pass"},
-		"too large, in a pass":       {[]Pull{last("a", 300, 0)}, 99, "cancel [0] and move it"},
-		"they have, in a pass":       {[]Pull{last("a", 200, 0)}, 99, "cancel [0]"},
-		"and half of the threshold":  {[]Pull{last("a", 200, 0)}, 49, "cancel [0]"},
-		"its pod can go elsewhere":   {[]Pull{movable}, 99, "cancel [0]"},
+		"others have taken its room": {[]Pull{last("a", 200, 309)}, 50, "go on"},
+		"which was too little anyway": {[]Pull{last("a", 200, 310)}, 99, "cancel [0]"},
+		"the one that can move goes": {[]Pull{movable, last("b", 200, 0)}, 99, "cancel [0]"},
 		"exempt":                     {[]Pull{exempt}, 54, "go on"},
 		"a third of the loss":        {[]Pull{wrote("a", 100)}, 109, "free 11 for 0"},
 		"less than a third":          {[]Pull{wrote("a", 99)}, 109, "go on"},
@@ -70,7 +67,7 @@ func TestWatchPulls(t *testing.T) {
 		"short without its download": {[]Pull{download}, 49, "cancel [0]"},
 	} {
 		d := pullDisk(tc.available)
-		d.Downloads, d.DiscardsDownloads, d.KubeletWaits = true, true, strings.HasSuffix(name, "in a pass")
+		d.Downloads, d.DiscardsDownloads = true, true
 		v := WatchPulls(now, tc.pulls, d, nil)
 		got := "go on"
 		switch {
@@ -78,13 +75,8 @@ func TestWatchPulls(t *testing.T) {
 			got = "not due"
 		case v.Cancel != nil:
 			got = fmt.Sprint("cancel ", slices.Sorted(maps.Keys(v.Cancels)))
-			if v.Cancel.InPass {
-				got += " and move it"
-			}
 		case v.FreeBytes > 0:
 			got = fmt.Sprint("free ", v.FreeBytes>>20, " for ", v.Cause)
-		case v.UntilPass:
-			got = "go on until a pass"
 		}
 		if got != tc.want {
 			t.Errorf("%s: %s, want %s", name, got, tc.want)

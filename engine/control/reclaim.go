@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // shortestLead and longestLead bound how long before a threshold is met a reclaim begins, once the
@@ -122,8 +123,9 @@ func (c *controller) beginReclaim(s stage, r record.Record) {
 	if slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool { return m.Threshold.Signal == target.Signal }) {
 		target.Urgency = Pressure
 	}
+	evictionFollows := s == reclaiming && c.withoutGarbage().Action == policy.Evict
 	c.pass.stage = s
-	c.pass.reclaim = reclaim{record: r, kinds: withReleased(c.settings.Kinds(d.Reclaim)), target: target, exhaustive: c.evictionMayFollow(d)}
+	c.pass.reclaim = reclaim{record: r, kinds: withReleased(c.settings.Kinds(d.Reclaim)), target: target, exhaustive: evictionFollows}
 	c.reclaimNext()
 }
 

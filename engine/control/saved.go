@@ -37,6 +37,11 @@ type Leaving struct {
 // refusable says that a disruption budget has the last word.
 func (l Leaving) refusable() bool { return !l.Hard || l.Eviction.LeavesData() }
 
+// freesInTime reports whether the eviction frees space, and can end while a call of the kubelet waits.
+func (l Leaving) freesInTime() bool {
+	return !l.Eviction.LeavesData() && float64(l.Eviction.GraceSeconds) < WaitLimit.Seconds()
+}
+
 // expectedBytes is the space that the eviction should free; nil if it is unknown, or for inodes.
 func (l Leaving) expectedBytes() *int64 {
 	if l.Signal.Resource() != engine.EphemeralStorage {

@@ -11,8 +11,8 @@ import (
 // kubelet calls through a world's cleave.
 type kubelet struct {
 	*world
-	wait               Wait
-	urgent, completing bool
+	wait   Wait
+	urgent bool
 	// calling says that a call waits.
 	calling bool
 }
@@ -24,7 +24,7 @@ func (k *kubelet) calls(want Answer, wantSeconds int, each func(waited time.Dura
 	defer func() { k.calling = false }()
 	for began := k.now; ; each(k.now.Sub(began)) {
 		var got Answer
-		if k.wait, got = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: k.summary().Observe(), Waiting: k.now.After(began), Urgent: k.urgent, Completing: k.completing}); got != Waits {
+		if k.wait, got = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: k.summary().Observe(), Waiting: k.now.After(began), Urgent: k.urgent}); got != Waits {
 			if waited := k.now.Sub(began); got != want || int(waited.Seconds()) != wantSeconds {
 				k.t.Errorf("%q after %s, want %q after %d s", got, waited, want, wantSeconds)
 			}
@@ -216,7 +216,7 @@ func TestAControllerThatIsDoneDoesNotCountAsHung(t *testing.T) {
 	k.run(noticeLimit)
 	k.available += 2 * gib
 	k.run(2 * time.Second)
-	if _, got := k.wait.Ask(k.now, k.state.Relief(), Call{Seen: measured, Waiting: true}); got != Waits || k.state.Relief().working {
+	if _, got := k.wait.Ask(k.now, k.state.Relief(), Call{Seen: measured, Waiting: true}); got != Waits || k.state.Relief().busy {
 		t.Errorf("%q with %+v: the kubelet's pass goes on with its old figures", got, k.state.Relief())
 	}
 }

@@ -238,6 +238,9 @@ func (n *node) cleaveEvicts(a control.Evict) {
 				later(n.diskOf(c.decider, a.Signal).spec.FreesAfter+settles, control.SpaceFreed{UID: uid})
 			}
 		})
+		if a.Eviction.Divert {
+			n.divert(p, controllerOf(p).ReplacedWithin())
+		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // The kubelet's periods (DEF-9, DEF-10, DEF-12).
@@ -168,14 +169,14 @@ func (n *node) reportChanges(k *decider, in engine.Input, d engine.Decision) {
 	}
 	held, detail := "", ""
 	switch {
-	case d.NoVictim == "HoldFire":
+	case policy.Reason(d.NoVictim) == policy.HostIsCause:
 		held = d.NoVictim
 		who := make([]string, 0, len(d.Hold.Who))
 		for _, w := range d.Hold.Who {
 			who = append(who, w.Name)
 		}
 		detail = cmp.Or(strings.Join(who, ", "), "an unknown writer")
-	case d.NoVictim == "Protected":
+	case policy.Reason(d.NoVictim) == policy.CauseProtected:
 		held, detail = d.NoVictim+d.Barred[0].UID, "it fills the disk, but is "+string(d.Barred[0].Why)
 	case len(d.Barred) > 0 && d.Barred[0].Went > 0 && d.Victim == nil && d.NoVictim != engine.Measuring && len(d.Limits) == 0:
 		b := d.Barred[0]
@@ -187,7 +188,7 @@ func (n *node) reportChanges(k *decider, in engine.Input, d engine.Decision) {
 	}
 	if held != "" && held != k.held {
 		e := Event{By: k.name, What: HeldBack, Rule: d.NoVictim, Detail: detail}
-		if len(d.Barred) > 0 && d.NoVictim != "HoldFire" {
+		if len(d.Barred) > 0 && policy.Reason(d.NoVictim) != policy.HostIsCause {
 			if e.Rule = cmp.Or(d.NoVictim, "BreakStorms"); n.find(d.Barred[0].UID) != nil {
 				e.Subject = n.find(d.Barred[0].UID).engine.Name
 			}

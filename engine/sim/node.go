@@ -35,6 +35,7 @@ type node struct {
 	// and are deleted later.
 	coming  []scheduledPod
 	leaving []podDeletion
+	spare   spare
 	// costs are the costs of the play so far.
 	costs costs
 	// scanned is when the runtime last measured writable layers.
@@ -95,6 +96,9 @@ type pod struct {
 	// starting lasts until all images are present; retry is when the pull is tried again, backOff
 	// how long after the next failure.
 	starting bool
+	// arrived is the tick at which it came, and refused says that cleave has stopped a pull of it.
+	arrived int64
+	refused bool
 	// sandboxed says that it has got its sandbox, which comes before its pulls.
 	sandboxed bool
 	// pulls is the image for whose pull cleave has made room.
@@ -192,6 +196,7 @@ func newNode(w *World, profile Profile) *node {
 		b := &bag{on: n.disks[w.Host[i].Filesystem]}
 		n.hosts = append(n.hosts, host{spec: &w.Host[i], bag: b, flow: newFlow(&w.Host[i].Writer, b, 0)})
 	}
+	n.spare.lastMove = map[string]int64{}
 	n.costs = newCosts(n)
 	n.setUpDeciders(profile)
 	return n
@@ -289,6 +294,11 @@ func (n *node) admitPod(c scheduledPod) {
 	n.serial++
 	spec.UID = fmt.Sprintf("%s-%d", spec.Name, n.serial)
 	spec.Pinned = spec.Pinned || strings.HasPrefix(spec.Owner, "DaemonSet ")
+	if n.goesElsewhere(spec) {
+		result.Runs = c.spec.Anew != nil
+		n.event(Event{What: PodElsewhere, Subject: spec.Name})
+		return
+	}
 	if ok, rule := n.kubelet.state.Admit(engine.Newcomer{Critical: spec.Critical()}); !ok {
 		if result.Rejections++; result.Rejections == 1 {
 			result.Harm += rejectionHarm
@@ -302,7 +312,7 @@ func (n *node) admitPod(c scheduledPod) {
 		n.event(Event{What: PodAnew, Subject: spec.Name})
 	}
 	p := &pod{
-		spec: c.spec, engine: spec, result: result, endsAt: -1, starting: true, backOff: ticks(10 * time.Second),
+		spec: c.spec, engine: spec, result: result, arrived: n.now, endsAt: -1, starting: true, backOff: ticks(10 * time.Second),
 		instances: make([]*instance, len(c.spec.Containers)), next: make([]int64, len(c.spec.Containers)), lives: make([]int, len(c.spec.Containers)),
 	}
 	for _, v := range spec.Volumes {

@@ -33,7 +33,7 @@ func (n *node) guard(p *pod, img *image) pullState {
 		if r := n.watchPull(img, d); r != nil {
 			img.partial.clear(n.now)
 			img.pull.Earlier, img.cancelled = *r, n.time()
-			return n.refuse(img, r)
+			return n.refuse(p, img, r)
 		}
 	}
 	if next == n.missing(img) { // it ends in this tick
@@ -48,7 +48,6 @@ func (n *node) guard(p *pod, img *image) pullState {
 // cancelled in its own turn.
 func (n *node) watchPull(img *image, d control.PullDisk) *control.PullRefusal {
 	images, pulls := n.running(img)
-	d.KubeletWaits = true // the simulated kubelet does not wait for pulls, so none may go on until its pass
 	v := control.WatchPulls(n.time(), pulls, d, nil)
 	if freed := n.makeRoom(v.FreeOn, v.FreeBytes); freed < v.FreeBytes {
 		pulls[v.Cause] = pulls[v.Cause].Exhausted(d, n.time())
@@ -105,7 +104,7 @@ func (n *node) beginPull(p *pod, img *image) pullState {
 	}
 	switch asked := n.world.Cleave.RoomBeforePull && d.Tight(len(all)); {
 	case refusal != nil:
-		return n.refuse(img, refusal)
+		return n.refuse(p, img, refusal)
 	case short != nil || size.UnpackBytes == 0 || !asked && !retry:
 		return pullDone
 	case n.cleave.answer != nil:
@@ -119,8 +118,9 @@ func (n *node) beginPull(p *pod, img *image) pullState {
 	return pullDone
 }
 
-func (n *node) refuse(img *image, r *control.PullRefusal) pullState {
+func (n *node) refuse(p *pod, img *image, r *control.PullRefusal) pullState {
 	n.event(Event{By: n.cleave.name, What: PullRefused, Subject: img.spec.Name, Bytes: r.Need})
+	n.move(p, r.Need > r.Room)
 	return pullFailed
 }
 

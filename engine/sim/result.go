@@ -21,6 +21,8 @@ const (
 	PodEvicted      What = "evicted"
 	PodRejected     What = "rejected"
 	PodHeld         What = "held"
+	PodMoved        What = "moved"
+	PodElsewhere    What = "runs elsewhere"
 	PodAnew         What = "made anew"
 	VictimLives     What = "victim lives"
 	HeldBack        What = "held back"

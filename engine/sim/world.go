@@ -37,6 +37,9 @@ type World struct {
 	Faults  []Fault
 	Kubelet Kubelet
 	Cleave  Cleave
+	// SpareNode adds a node with room for everything. It takes the new pods that are not pinned while this one reports
+	// DiskPressure. Without it they are rejected.
+	SpareNode bool
 	// PullBytesPerSecond is how fast layers arrive; 0 for at once.
 	PullBytesPerSecond int64
 	// DeleteBytesPerSecond is how fast images and dead containers are deleted, one after the other;

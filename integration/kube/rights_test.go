@@ -323,10 +323,10 @@ func (c *cluster) announce(t *testing.T, client *kube.Client, node string) error
 	if err := errors.Join(tainted, calm); err != nil {
 		t.Fatal(err)
 	}
-	announcer := diskpressure.NewAnnouncer()
+	announcer := diskpressure.NewAnnouncer(func() bool { return true })
 	core, logs := observer.New(zap.WarnLevel)
 	go announcer.Run(ctx, client, zap.New(core))
-	if reported, _ := announcer.Announce(ctx, time.Minute); reported {
+	if reported, _ := announcer.Announce(ctx, "a test", time.Minute); reported {
 		return nil
 	}
 	eventually(t, "the log says why", func(context.Context) error {

@@ -90,9 +90,10 @@ func benchmarks() []row {
 			{"INCIDENTS", "5000", "how many of each set"},
 			{"SEED", "1", "draws other incidents"},
 			{"SETS", "plain hard", "the sets of docs/incidents.md"},
+			{"SPARE", "", "any value adds a spare node, which takes new pods during DiskPressure"},
 			{"OPTIONS", "", "options of docs/options.md, such as keep; each is compared with cleave without it"},
 		},
-		steps: []step{benchTest{env: "GOGC=800 CLEAVE_BENCH_SETS=${SETS} CLEAVE_BENCH_INCIDENTS=${INCIDENTS} CLEAVE_BENCH_SEED=${SEED} CLEAVE_BENCH_OPTIONS=${OPTIONS}", packages: "./simulate/incidents", flags: "-timeout 5h -run ^TestBenchIncidents$"}},
+		steps: []step{benchTest{env: "GOGC=800 CLEAVE_BENCH_SPARE=${SPARE} CLEAVE_BENCH_SETS=${SETS} CLEAVE_BENCH_INCIDENTS=${INCIDENTS} CLEAVE_BENCH_SEED=${SEED} CLEAVE_BENCH_OPTIONS=${OPTIONS}", packages: "./simulate/incidents", flags: "-timeout 5h -run ^TestBenchIncidents$"}},
 	}, {
 		name: "bench-cluster", about: "What many nodes ask of a real API server: at a restart, at rest, in an outage, in a roll-out",
 		takes: "30 min", root: true,

@@ -49,7 +49,7 @@ type Victim struct {
 	Due bool `json:"due,omitempty"`
 	// WithPressure says that the kubelet has to see the shortage first.
 	WithPressure bool `json:"withPressure,omitempty"`
-	// Deferred says that the shortage is given some time to end by itself.
+	// Deferred is set only by the daemon of 0.1.0, which gives a shortage some time to end by itself.
 	Deferred bool `json:"deferred,omitempty"`
 }
 

@@ -14,44 +14,38 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
+	"github.com/cleave-cri/cleave/internal/lib/termtext"
+	"github.com/cleave-cri/cleave/internal/policy"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
 
 const (
-	// roundsKeptFor is how long a round makes the next one longer.
-	roundsKeptFor = time.Hour
 	// retryAfter tells the kubelet's retry of a pull from the pull for a pod's next container.
 	retryAfter = 5 * time.Second
 	// sendBackTimeout bounds the wait for the taint, and the call to the API server.
 	sendBackTimeout = 5 * time.Second
 )
 
-// Mover sends pending pods back to the scheduler, while the node reports DiskPressure: those whose images don't fit, and
-// replacements that have slipped past the taint. The kubelet tries again to start one that is not moved.
+// Mover carries out [policy.Move]: it sends a pending pod whose image does not fit back to the scheduler, while the node
+// reports DiskPressure. The kubelet tries again to start a pod that is not moved.
 type Mover struct {
 	pods func() kube.View
 	// pinned says whether a pod may be unable to run on another node.
-	pinned func(uid string) bool
-	// transition is for how long the kubelet reports pressure after a shortage.
-	transition func() time.Duration
-	mayAct     func() error
-	pressure   Pressure
-	sendBack   func(ctx context.Context, pod *kube.Pod, why string) (gone bool)
-	stopped    chan pullroom.Refusal
-	slipped    <-chan *kube.Pod
+	pinned   func(uid string) bool
+	mayAct   func() error
+	pressure Pressure
+	sendBack func(ctx context.Context, pod *kube.Pod, why string) (gone bool)
+	stopped  chan pullroom.Refusal
 
-	// These belong to Run. rounds is by owner, and firstStop is when the first pull of a Job's pod was stopped.
-	rounds    map[string]round
+	// These belong to Run. lastMove is by owner, and firstStop by the UID of a pod.
+	lastMove  map[string]move
 	firstStop map[string]time.Time
 }
 
-// round is the latest report of DiskPressure for an owner's pods. One that slips in while it lasts waits for its end: the
-// image may fit on no other node.
-type round struct {
-	began time.Time
-	lasts time.Duration
-	// pods were on the node then. They are no replacements, and need not wait.
+// move is when a pod was moved, and which pods were on the node then.
+type move struct {
+	at   time.Time
 	pods kube.View
 }
 
@@ -61,12 +55,11 @@ func NewMover(cfg config.Config, loop *Loop, pods *PodEvictor) *Mover {
 		return nil
 	}
 	return &Mover{
-		pods: pods.kubernetes.Pods, mayAct: loop.MayAct, pressure: pods.diverter.pressure, slipped: pods.diverter.slipped, stopped: make(chan pullroom.Refusal, 64),
+		pods: pods.kubernetes.Pods, mayAct: loop.MayAct, pressure: pods.pressure, stopped: make(chan pullroom.Refusal, 64),
 		pinned: func(uid string) bool {
 			return !slices.ContainsFunc(loop.Node.Observe().Input.Pods, func(p engine.Pod) bool { return p.UID == uid && !p.Pinned })
 		},
-		transition: func() time.Duration { return loop.Status().Config.TransitionPeriod },
-		sendBack:   func(ctx context.Context, pod *kube.Pod, why string) bool { return pods.sendBack(ctx, loop, pod, why) },
+		sendBack: func(ctx context.Context, pod *kube.Pod, why string) bool { return pods.sendBack(ctx, loop, pod, why) },
 	}
 }
 
@@ -86,49 +79,78 @@ func (m *Mover) Run(ctx context.Context) {
 	if m == nil {
 		return
 	}
-	m.rounds, m.firstStop = map[string]round{}, map[string]time.Time{}
+	m.lastMove = map[string]move{}
+	m.firstStop = map[string]time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case r := <-m.stopped:
-			namespace, name, _ := strings.Cut(r.Pod, "/")
-			pod := m.waiting(r.UID, namespace, name)
-			if pod != nil && (pod.ReplacedForFree() || m.worthAnAttempt(pod, r)) && !m.pinned(r.UID) {
-				m.moveInRound(ctx, pod, r)
-			}
-		case pod := <-m.slipped:
-			if !m.pinned(pod.UID) {
-				m.move(ctx, pod, slippedReason(pod), replacedWithin(pod))
-			}
+			m.forgetOld()
+			m.consider(ctx, r)
 		}
 	}
 }
 
-// move sends a pod back, and if it has gone keeps up the pressure for some time.
-func (m *Mover) move(ctx context.Context, pod *kube.Pod, why string, lasts time.Duration) (gone bool) {
-	if m.mayAct() != nil {
-		return false
-	}
-	tainted, end := m.pressure.Announce(ctx, sendBackTimeout)
-	if !tainted || m.waiting(pod.UID, pod.Namespace, pod.Name) == nil || !m.sendBack(ctx, pod, why+", which now reports DiskPressure") {
-		end(0)
-		return false
-	}
-	end(lasts)
-	return true
+func (m *Mover) forgetOld() {
+	maps.DeleteFunc(m.lastMove, func(_ string, old move) bool { return time.Since(old.at) > control.PullRememberedFor })
+	maps.DeleteFunc(m.firstStop, func(_ string, at time.Time) bool { return time.Since(at) > control.PullRememberedFor })
 }
 
+// consider moves the pod of a stopped pull, if the policy wants that.
+func (m *Mover) consider(ctx context.Context, r pullroom.Refusal) {
+	namespace, name, _ := strings.Cut(r.Pod, "/")
+	pod := m.waiting(r.UID, namespace, name)
+	if pod == nil {
+		return
+	}
+	facts := policy.RefusedPod{Controller: controllerOf(pod), TooLarge: m.isRetry(pod) && r.Need > r.Room, SinceMove: -1}
+	if last, ok := m.lastMove[pod.Owner]; ok {
+		facts.SinceMove = time.Since(last.at)
+		_, facts.WasHere = last.pods.Pod(pod.UID, pod.Namespace, pod.Name)
+	}
+	pressure, ok := policy.Move(facts)
+	if !ok || m.pinned(pod.UID) || m.mayAct() != nil {
+		return
+	}
+	this := move{at: time.Now(), pods: m.pods()}
+	if m.move(ctx, pod, r.Image, pressure) && !facts.WasHere {
+		m.lastMove[pod.Owner] = this
+	}
+}
+
+// isRetry notes that a pod's pull was stopped, and reports whether an earlier try was stopped too.
+func (m *Mover) isRetry(pod *kube.Pod) bool {
+	first, ok := m.firstStop[pod.UID]
+	if !ok {
+		m.firstStop[pod.UID] = time.Now()
+		return false
+	}
+	return time.Since(first) >= retryAfter
+}
+
+// move sends a pod back once the node is tainted. If the pod has gone, the pressure lasts for some time more.
+func (m *Mover) move(ctx context.Context, pod *kube.Pod, image string, pressure time.Duration) (gone bool) {
+	why := "the image " + termtext.Name(image) + " does not fit, so its pod is sent to another node"
+	tainted, end := m.pressure.Announce(ctx, why, sendBackTimeout)
+	stillWaits := m.waiting(pod.UID, pod.Namespace, pod.Name) != nil
+	if tainted && stillWaits {
+		gone = m.sendBack(ctx, pod, "its image does not fit on this node, which briefly reports DiskPressure")
+	}
+	if !gone {
+		pressure = 0
+	}
+	end(pressure)
+	return gone
+}
+
+// waiting returns a pod that has not started, and whose replacement DiskPressure would keep away; else nil.
 func (m *Mover) waiting(uid, namespace, name string) *kube.Pod {
-	return divertible(m.pods(), admission.Pod{UID: uid, Namespace: namespace, Name: name})
-}
-
-// divertible returns a pod that has not started, and whose replacement DiskPressure would keep away; else nil.
-func divertible(view kube.View, pod admission.Pod) *kube.Pod {
-	if known := pending(view, pod, time.Now()); known != nil && !known.Started && !known.ToleratesDiskPressure {
-		return known
+	pod := pending(m.pods(), admission.Pod{UID: uid, Namespace: namespace, Name: name}, time.Now())
+	if pod == nil || pod.Started || pod.ToleratesDiskPressure {
+		return nil
 	}
-	return nil
+	return pod
 }
 
 // candidate returns a pod that waits and is not pinned; else nil. m may be nil.
@@ -139,45 +161,19 @@ func (m *Mover) candidate(p engine.Pod) *kube.Pod {
 	return m.waiting(p.UID, p.Namespace, p.Name)
 }
 
-func ofJob(pod *kube.Pod) bool {
-	return len(pod.Controllers) > 0 && pod.Controllers[0].APIVersion == "batch/v1"
-}
-
-// worthAnAttempt says that a pod is a Job's whose image does not fit, and that the kubelet would have evicted it by now.
-// Outside of a pass only a retry shows that: the room may have been taken only for a moment.
-func (m *Mover) worthAnAttempt(pod *kube.Pod, r pullroom.Refusal) bool {
-	if !ofJob(pod) {
-		return false
+func controllerOf(pod *kube.Pod) policy.Controller {
+	if len(pod.Controllers) == 0 {
+		return policy.OtherController
 	}
-	maps.DeleteFunc(m.firstStop, func(_ string, at time.Time) bool { return time.Since(at) > control.PullRememberedFor })
-	first, again := m.firstStop[pod.UID]
-	if !again {
-		m.firstStop[pod.UID] = time.Now()
-	}
-	return r.Need > r.Room && (r.InPass || again && time.Since(first) >= retryAfter)
-}
-
-// moveInRound moves a pod in its owner's last round or begins the next one, unless the pod has to wait for that. Rounds double
-// up to the pressure that follows an eviction by the kubelet. A Job's begin there, since each move costs an attempt.
-func (m *Mover) moveInRound(ctx context.Context, pod *kube.Pod, r pullroom.Refusal) {
-	maps.DeleteFunc(m.rounds, func(_ string, old round) bool { return time.Since(old.began) > old.lasts+roundsKeptFor })
-	this := m.rounds[pod.Owner]
-	if !has(this.pods, pod) {
-		if time.Since(this.began) < this.lasts {
-			return
-		}
-		lasts := m.transition()
-		if pod.ReplacedForFree() {
-			lasts = min(lasts, 2*this.lasts)
-		}
-		this = round{time.Now(), max(lasts, replacedWithin(pod)), m.pods()}
-	}
-	pressure := this.lasts
-	if r.NoThreshold { // the kubelet would never close the node for this pull
-		pressure = replacedWithin(pod)
-	}
-	if m.move(ctx, pod, "its image does not fit on this node", pressure) {
-		m.rounds[pod.Owner] = this
+	switch c := pod.Controllers[0]; {
+	case c.APIVersion == "batch/v1":
+		return policy.Job
+	case !pod.ReplacedForFree():
+		return policy.OtherController
+	case c.Kind == "StatefulSet":
+		return policy.StatefulSet
+	default:
+		return policy.ReplicaSet
 	}
 }
 
@@ -201,9 +197,4 @@ func (p *PodEvictor) sendBack(ctx context.Context, loop *Loop, pod *kube.Pod, wh
 	r.Departure = &gone
 	loop.Report(control.Report{Record: r, Acted: true, News: true})
 	return gone.Error == ""
-}
-
-func has(view kube.View, pod *kube.Pod) bool {
-	_, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-	return ok
 }

@@ -2,6 +2,7 @@ package evict
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,7 +21,7 @@ type fakePressure struct {
 	lasts time.Duration
 }
 
-func (p *fakePressure) Announce(context.Context, time.Duration) (bool, func(time.Duration)) {
+func (p *fakePressure) Announce(context.Context, string, time.Duration) (bool, func(time.Duration)) {
 	p.meanwhile()
 	return !p.fails, func(after time.Duration) { p.lasts = after }
 }
@@ -41,18 +42,16 @@ func TestWhenAPodIsMoved(t *testing.T) {
 		// lasts is the last pressure, in seconds.
 		lasts int
 	}{
-		"longer the second time": {of("apps/v1", "StatefulSet"), 2, []int{0, 10}, 20},
-		"at once":                {of("apps/v1", "StatefulSet"), 1, []int{0}, 10},
-		"less and less often":    {of("apps/v1", "ReplicaSet"), 70, []int{0, 10, 30, 70, 150, 310, 610}, 300},
-		"a Job's at its retry, and once in a period": {of("batch/v1", "Job"), 70, []int{10, 310, 610}, 300},
-		"in a pass":             {of("batch/v1", "Job"), 1, []int{0}, 300},
-		"no threshold":          {of("batch/v1", "Job"), 2, []int{10}, 20},
-		"an unknown controller": {of("example.org/v1", "Workflow"), 2, nil, 0},
-		"paused":                {of("apps/v1", "ReplicaSet"), 2, nil, 0},
+		"at once":       {of("apps/v1", "StatefulSet"), 2, []int{0}, 8},
+		"once a minute": {of("apps/v1", "ReplicaSet"), 15, []int{0, 60, 120}, 2},
+		"a Job's at its retry, and once in five minutes": {of("batch/v1", "Job"), 70, []int{10, 310, 610}, 60},
+		"a Job's that other pulls have crowded out":      {of("batch/v1", "Job"), 3, nil, 0},
+		"an unknown controller":                          {of("example.org/v1", "Workflow"), 2, nil, 0},
+		"paused":                                         {of("apps/v1", "ReplicaSet"), 2, nil, 0},
 		"the taint comes at the second try": {func(pod *kube.Pod, p *fakePressure) {
 			of("batch/v1", "Job")(pod, p)
 			p.meanwhile = func() { p.fails = !p.fails }
-		}, 3, []int{20}, 300},
+		}, 3, []int{20}, 60},
 		"its eviction fails":     {of("batch/v1", "Job"), 3, []int{10, 20}, 0},
 		"no taint":               {func(_ *kube.Pod, p *fakePressure) { p.fails = true }, 2, nil, 0},
 		"it tolerates the taint": {func(p *kube.Pod, _ *fakePressure) { p.ToleratesDiskPressure = true }, 2, nil, 0},
@@ -72,8 +71,7 @@ func TestWhenAPodIsMoved(t *testing.T) {
 					}
 					return nil
 				},
-				transition: func() time.Duration { return 5 * time.Minute },
-				pressure:   pressure, stopped: make(chan pullroom.Refusal, 1), pinned: func(string) bool { return pod.Pinned },
+				pressure: pressure, stopped: make(chan pullroom.Refusal, 1), pinned: func(string) bool { return pod.Pinned },
 				pods: func() kube.View {
 					return kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now(), Pods: []*kube.Pod{pod}})
 				},
@@ -89,7 +87,11 @@ func TestWhenAPodIsMoved(t *testing.T) {
 			go m.Run(t.Context())
 			for range tc.stops {
 				synctest.Wait()
-				m.Move(pullroom.Refusal{Pod: "shop/web", UID: pod.UID, Need: 2, Room: 1, InPass: name == "in a pass", NoThreshold: name == "no threshold"})
+				refusal := pullroom.Refusal{Pod: "shop/web", UID: pod.UID, Need: 2, Room: 1}
+				if strings.Contains(name, "crowded out") {
+					refusal.Room = 2
+				}
+				m.Move(refusal)
 				<-time.After(10 * time.Second)
 			}
 			synctest.Wait()

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/lib/termtext"
-	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -35,27 +33,9 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	return a.holdReason(*bar)
 }
 
-// sendsBack says why a pod goes back to the scheduler instead of starting, "" if it does not.
-func (a *Admission) sendsBack(pod admission.Pod) string {
-	if !a.pods.diverter.expects() || a.loop.MayAct() != nil {
-		return ""
-	}
-	if known := a.pods.diverter.catch(viewWith(pod, a.pods.kubernetes.Pods), pod); known != nil {
-		return slippedReason(known) + ", so this one goes back to the scheduler"
-	}
-	return ""
-}
-
 // holdReason says why a pod may not start, until when, and how to lift the hold.
 func (a *Admission) holdReason(bar engine.Bar) string {
 	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", bar.Owner, bar.Until.UTC().Format(time.RFC3339))
-	if bar.Why == engine.NoRoom {
-		amount := termtext.Count(bar.RetryAt, "inode")
-		if bar.Signal.Resource() != engine.Inodes {
-			amount = termtext.Bytes(uint64(max(bar.RetryAt, 0)))
-		}
-		why += fmt.Sprintf(", unless %s has %s free", node.RoleOf(bar.Signal), amount)
-	}
 	return why + ". To lift the hold, run `cleave pause` " + a.where + ", and `cleave resume` once the pod runs"
 }
 

@@ -46,8 +46,6 @@ type Pulls struct {
 	store    *snapshot.Store
 	registry *registry.Client
 	mover    *Mover
-	// kubeletWaits says whether a pass of the kubelet waits.
-	kubeletWaits func() bool
 	// namespace is the CRI's in containerd, snapshotter the one that pods get.
 	namespace, snapshotter string
 	contentRoot            atomic.Pointer[contentRoot]
@@ -74,8 +72,6 @@ type PullParts struct {
 	Snapshotter string
 	// Mover may be nil.
 	Mover *Mover
-	// KubeletWaits says whether a pass of the kubelet waits.
-	KubeletWaits func() bool
 	// Note is told of each cancellation, and of a pod's first refusal. It must not block.
 	Note func(pullroom.Refusal)
 }
@@ -86,7 +82,7 @@ func NewPulls(cfg config.Config, with PullParts) *Pulls {
 	namespace, loop := cfg.Runtime.Namespace, with.Loop
 	p := &Pulls{
 		loop: loop, node: with.Node, pictures: with.Pictures, store: snapshot.NewStore(with.Runtime, namespace),
-		kubeletWaits: with.KubeletWaits, namespace: namespace, snapshotter: with.Snapshotter,
+		namespace: namespace, snapshotter: with.Snapshotter,
 	}
 	parts := pullroom.Parts{
 		Acts: p.acts,
@@ -158,7 +154,7 @@ func (p *Pulls) claim(ctx context.Context, pod *runtimeapi.PodSandboxConfig, on 
 	own := o.Input.Pods[slices.IndexFunc(o.Input.Pods, func(p engine.Pod) bool { return p.UID == uid })]
 	c = pullroom.Claim{Priority: *cmp.Or(own.Priority, new(int32)), Held: held}
 	if pod := p.mover.candidate(own); pod != nil {
-		c.Movable, c.InPass = pod.ReplacedForFree(), ofJob(pod)
+		c.Movable = pod.ReplacedForFree()
 	}
 	if len(outranked) == 0 {
 		return c, nil
@@ -226,7 +222,7 @@ func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 	seen := now.Observe()
 	disk := func(signal engine.Signal, f fsstats.Filesystem) control.PullDisk {
 		d := control.NewPullDisk(state.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen, p.node.Has(signal, fsstats.Logs))
-		d.DiscardsDownloads, d.KubeletWaits = p.contentRoot.Load().discards, p.kubeletWaits()
+		d.DiscardsDownloads = p.contentRoot.Load().discards
 		if d.Mountpoint = f.Mountpoint; !d.Inodes() {
 			d.Downloads, d.Reserved = f.Device == content.Device, clamp.Int64(f.FreeBytes)-clamp.Int64(f.AvailableBytes)
 		}

@@ -30,7 +30,7 @@ func (s Status) Detect(now time.Time) finding.Findings {
 		facts.Health.Runtime.Down = "does not answer"
 	}
 	if p := s.Pressure; p != nil {
-		facts.Conditions = detect.Conditions{Unknown: p.Unknown, DiskPressureSince: p.Since, NotReady: p.NotReady}
+		facts.Conditions = detect.Conditions{Unknown: p.Unknown, DiskPressureSince: p.Since, PressureByCleave: p.ByCleave, NotReady: p.NotReady}
 	}
 	if call := s.Proxy.NoSpace; call != nil {
 		text := fmt.Sprintf("%s: %s (%s since cleave started)", call.Method, termtext.Name(call.Message), termtext.Count(int(call.Count), "such call"))

@@ -8,6 +8,8 @@ import (
 type Pressure struct {
 	// Since is nil if the node does not have DiskPressure.
 	Since *time.Time `json:"since,omitempty"`
+	// ByCleave is why cleave reports it; empty if the kubelet does.
+	ByCleave string `json:"byCleave,omitempty"`
 	// Unknown says that the API server has not answered.
 	Unknown bool `json:"unknown,omitempty"`
 	// NotReady is the message of the condition Ready, if that is not true.

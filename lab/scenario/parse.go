@@ -106,6 +106,7 @@ func (p *parser) parse(data []byte) *Scenario {
 		{"faults", p.faults(s)},
 		{"kubelet", p.kubelet(&s.Kubelet)},
 		{"cleave", p.cleave(&s.Cleave)},
+		{"spareNode", p.boolean(&s.SpareNode)},
 		{"pullBytesPerSecond", p.bytes(&s.PullBytesPerSecond)},
 		{"expect", p.expect(s)},
 	})

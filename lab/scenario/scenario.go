@@ -31,6 +31,8 @@ type Scenario struct {
 	// Kubelet and Cleave are their configurations.
 	Kubelet Kubelet
 	Cleave  Cleave
+	// SpareNode adds a second node, which takes new pods while this one reports DiskPressure.
+	SpareNode bool
 	// PullBytesPerSecond is how fast images are pulled; 0 for at once.
 	PullBytesPerSecond int64
 	// Expect is the expected outcome for each profile.

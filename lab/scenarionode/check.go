@@ -83,6 +83,9 @@ func Playable(s *scenario.Scenario, standard disk.FS) error {
 	if files > mostImageFiles {
 		fault("images: they have more than %d files, the lab's limit", mostImageFiles)
 	}
+	if s.SpareNode {
+		fault("spareNode is for the simulator; the lab has one node")
+	}
 	if s.PullBytesPerSecond > 0 {
 		fault("pullBytesPerSecond is for the simulator; the lab's registry is on the same machine")
 	}

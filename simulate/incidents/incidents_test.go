@@ -71,7 +71,12 @@ func TestBenchIncidents(t *testing.T) {
 		if Set(set) != Plain && Set(set) != Hard {
 			t.Fatalf("there is no set %q, only %s and %s", set, Plain, Hard)
 		}
-		outcomes, err := Set(set).Play(uint64(number(t, "CLEAVE_BENCH_SEED", 1)), many)
+		seed := uint64(number(t, "CLEAVE_BENCH_SEED", 1))
+		outcomes := Set(set).First(seed, many)
+		for i := range outcomes {
+			outcomes[i].Incident.World.SpareNode = os.Getenv("CLEAVE_BENCH_SPARE") != ""
+		}
+		outcomes, err := playAll(seed, outcomes)
 		if err != nil {
 			t.Fatal(err)
 		}

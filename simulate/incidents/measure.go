@@ -84,7 +84,10 @@ func (s Set) First(seed uint64, many int) (out []Outcome) {
 
 // Play plays a seed's [Set.First] incidents.
 func (s Set) Play(seed uint64, many int) ([]Outcome, error) {
-	out := s.First(seed, many)
+	return playAll(seed, s.First(seed, many))
+}
+
+func playAll(seed uint64, out []Outcome) ([]Outcome, error) {
 	var all errgroup.Group
 	all.SetLimit(runtime.GOMAXPROCS(0))
 	for i := range out {

@@ -61,6 +61,12 @@ func Fixed() []Scenario {
 			{Name: "pack", Kind: Job, Replicas: 1, Shards: 1, Arrives: 1, Place: EmptyDir, Write: Write{At: 20, MiB: 70, HoldSeconds: 3}},
 		},
 	}, {
+		Name: "rollout-beside-hosts-spike", RoomMiB: 110, Wanted: want(endsOnly(), completes("agent")),
+		Workloads: []Workload{
+			{Name: "agent", Kind: DaemonSet, Replicas: 1, ImageMiB: 75, SlowRegistry: true, RollsOut: 3},
+			{Name: "backup", Kind: Service, Write: Write{At: 19, MiB: 85, HoldSeconds: 4}},
+		},
+	}, {
 		Name: "shards-that-do-not-fit", RoomMiB: 60, Wanted: want(endsOnly("render"), completes("render")),
 		Workloads: []Workload{{Name: "render", Kind: Job, Replicas: 1, Arrives: 1, Shards: 4, WorkSeconds: 6, BackoffLimit: 6, ImageMiB: 300}},
 	}, {

@@ -79,5 +79,5 @@ func (in *Inspector) askPressure(ctx context.Context) *view.Pressure {
 	if errors.Is(err, diskpressure.ErrUnset) && notReady == "" {
 		return nil
 	}
-	return &view.Pressure{Since: since, NotReady: notReady}
+	return &view.Pressure{Since: since, ByCleave: diskpressure.ByCleave(object), NotReady: notReady}
 }

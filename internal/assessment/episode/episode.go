@@ -19,15 +19,26 @@ type Episode struct {
 	Shortage
 	// Logged says that the journal has it, so that no eviction is missing.
 	Logged bool
+	// DeletedImages counts those that the kubelet has deleted meanwhile.
+	DeletedImages int
 	// Evicted and Rejected are in order.
 	Evicted, Rejected []Eviction
+}
+
+func (l Log) imagesDeletedDuring(s Shortage) (count int) {
+	for _, image := range l.Images {
+		if !image.At.Before(s.From) && !image.At.After(s.Until) {
+			count++
+		}
+	}
+	return count
 }
 
 // Episodes lists the episodes in the order of their beginnings.
 func (f Facts) Episodes() (out []Episode) {
 	for _, n := range f.Nodes {
 		for _, s := range n.Log.Shortages {
-			out = append(out, Episode{Node: n.Name, Shortage: s, Logged: true})
+			out = append(out, Episode{Node: n.Name, Shortage: s, Logged: true, DeletedImages: n.Log.imagesDeletedDuring(s)})
 		}
 	}
 	for _, e := range f.Merged() {

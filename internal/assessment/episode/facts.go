@@ -114,7 +114,7 @@ type End string
 // The ends.
 const (
 	AfterEviction End = "eviction"
-	// AfterGarbage is the deletion of dead containers and unused images.
+	// AfterGarbage is the kubelet's second look, after it has deleted dead containers and unused images, if there were any.
 	AfterGarbage End = "garbage"
 	// AfterNothing says that the kubelet had no pod left to evict.
 	AfterNothing End = "nothing"

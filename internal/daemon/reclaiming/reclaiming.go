@@ -33,6 +33,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/lib/nri"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/policy"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 	"github.com/cleave-cri/cleave/proxy"
@@ -101,7 +102,8 @@ func Open(o Options) *Service {
 
 func newService(o Options) *Service {
 	cfg, n, store, log := o.Config, o.Node, o.Store, o.Log
-	r := &Service{opt: o, locks: imagelock.New(), announcer: diskpressure.NewAnnouncer()}
+	r := &Service{opt: o, locks: imagelock.New()}
+	r.announcer = diskpressure.NewAnnouncer(r.kubeletIsCalm)
 	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
 	r.reclaimer.PlanOnly, r.reclaimer.KeepsLastInstance = cfg.Mode == config.ModeObserve, !cfg.Reclaim.Enabled
 	r.reclaimer.Images.Lost = func(name string, why error) { o.Note(decisions.LostImage(time.Now(), name+" ("+why.Error()+")")) }
@@ -127,9 +129,8 @@ func newService(o Options) *Service {
 	}
 	r.waits = kubeletwait.New(kubeletwait.Parts{
 		Kubelet: n.RunningKubelet, Relief: func() control.Relief { return r.pulls.Relief() }, Poll: n.Poll,
-		Headroom:   r.headroom,
-		Completing: func(ctx context.Context) bool { return r.evicts() && r.loop.MayAct() == nil && r.pods.Completing(ctx) },
-		Ended:      func(w kubeletwait.Outcome) { r.opt.Note(w.Event()) },
+		Headroom: r.headroom,
+		Ended:    func(w kubeletwait.Outcome) { r.opt.Note(w.Event()) },
 		// The kubelet rejects pods at once, which costs Jobs their attempts, but tells the scheduler up to 10 s later.
 		SeesLate: func() {
 			if cfg.Reclaim.Evict && r.loop.MayAct() == nil {
@@ -143,7 +144,7 @@ func newService(o Options) *Service {
 	r.mover = evict.NewMover(cfg, r.loop, r.pods)
 	r.pulls = evict.NewPulls(cfg, evict.PullParts{
 		Loop: r.loop, Node: n, Pictures: store, Runtime: o.Runtime, Snapshotter: reclaimer.Snapshotter(cfg), Mover: r.mover,
-		KubeletWaits: r.waits.Waiting, Note: func(p pullroom.Refusal) { r.opt.Note(p.Event()) },
+		Note: func(p pullroom.Refusal) { r.opt.Note(p.Event()) },
 	})
 	return r
 }
@@ -191,11 +192,19 @@ func (r *Service) Observe() node.Observation {
 	if o.Input.Summary != nil && engine.DisksShort(o.Config.Thresholds, o.Input.Summary.Observe()) {
 		o.Wait = r.waits.Wait()
 	}
-	if o.KubeletWaits = r.waits.Waiting(); cfg.CorrectsEvictions() {
+	o.KubeletWaits = r.waits.Waiting()
+	o.PullsStopping = r.pulls.Relieving()
+	if cfg.CorrectsEvictions() {
 		o.Config.KubeletLag, o.Config.Options.OldLogs = kubeletLag, cfg.Reclaim.Enabled
 		o.Incomplete = cmp.Or(o.Incomplete, r.withoutAPIServer()) // the kubelet must not wait in vain
 	}
 	return o
+}
+
+// kubeletIsCalm reports whether no disk has met a threshold lately. The kubelet sees a shortage within one pass, and
+// publishes that within another.
+func (r *Service) kubeletIsCalm() bool {
+	return time.Since(r.loop.Status().Engine.ConditionSeen[engine.DiskPressure]) > 2*policy.PassWithin
 }
 
 // headroom says why the kubelet may not wait for the sake of memory or process IDs; nil if it may.

@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // Of are the decisions in the record of a pass.
@@ -26,7 +27,7 @@ func Of(r record.Record, settings control.Settings) (out []assessment.Decision) 
 			d.LeftSeconds = new(left.Seconds())
 		}
 		if v := a.Victim; v != nil {
-			d.Victim = &assessment.Victim{Pod: assessment.Pod{Namespace: v.Namespace, Name: v.Name, UID: v.UID}, Below: v.Limit.Value(), Due: a.Due(), WithPressure: v.WithPressure, Deferred: v.Deferred}
+			d.Victim = &assessment.Victim{Pod: assessment.Pod{Namespace: v.Namespace, Name: v.Name, UID: v.UID}, Below: v.Limit.Value(), Due: a.Due(), WithPressure: v.WithPressure}
 		}
 		for _, g := range a.Causes {
 			c := assessment.Cause{Kind: g.Kind, Grown: g.Grown, Since: g.Since, PerSecond: g.Rate, DataStays: g.Lasting, Protection: g.Protection, Text: explain.Cause(about, g)}
@@ -42,10 +43,10 @@ func Of(r record.Record, settings control.Settings) (out []assessment.Decision) 
 
 // transient says that a lacks a victim only until writes are measured, or until the files of an evicted pod are gone.
 func transient(r record.Record, a engine.Assessment) bool {
-	switch a.NoVictim {
-	case engine.Measuring, "AwaitFreed", "SYN-43":
+	switch policy.Reason(a.NoVictim) {
+	case policy.Measuring, policy.Releasing, policy.NoHistory:
 		return true
-	case "OnlyWhoHelps":
+	case policy.NoCause:
 		return slices.ContainsFunc(r.State.Gone, func(g engine.Departure) bool { return r.Leaving(g.UID) })
 	default:
 		return slices.ContainsFunc(a.Causes, func(g engine.Grower) bool { return g.Kind == engine.PodGrower && r.Leaving(g.UID) })

@@ -28,48 +28,69 @@ type Node interface {
 	PatchCondition(context.Context, corev1.NodeCondition) error
 }
 
-// Announcer keeps the scheduler away. A node may not taint itself, but it may set its condition
-// DiskPressure, for which the control plane does. The kubelet overwrites that with each status, every 10 s: so it has to be
-// set again, and never has to be cleared, not even after a crash.
+// Reason is that of the condition while cleave reports it.
+const Reason = "CleaveReportsDiskPressure"
+
+// Announcer keeps the scheduler away for some seconds. A node may not taint itself, but it may set its condition
+// DiskPressure, for which the control plane does. The kubelet overwrites the condition with each status, every 10 s. So it
+// may have to be set again, and it can't be left behind by a crash.
 //
 // It is safe for concurrent use.
 type Announcer struct {
+	// kubeletIsCalm says that the kubelet has had no reason of its own to report pressure lately.
+	kubeletIsCalm func() bool
 	// news wakes Run.
 	news chan struct{}
 
 	mu sync.Mutex
 	// open are the announcements that have not ended; guarded by mu.
-	open []*announcement
+	open []announcement
+	// serial numbers them; guarded by mu.
+	serial int
 }
 
 type announcement struct {
-	until time.Time
+	number          int
+	reason, message string
+	until           time.Time
 	// tainted gets true once the node has the taint, and false if the right is missing.
 	tainted chan bool
 }
 
-// NewAnnouncer returns an Announcer, which sets the condition only while it is run.
-func NewAnnouncer() *Announcer { return &Announcer{news: make(chan struct{}, 1)} }
+// NewAnnouncer returns an Announcer, which sets the condition only while it is run. It takes its condition back as soon
+// as it may, if kubeletIsCalm; otherwise the kubelet's next status does that, or confirms it.
+func NewAnnouncer(kubeletIsCalm func() bool) *Announcer {
+	return &Announcer{kubeletIsCalm: kubeletIsCalm, news: make(chan struct{}, 1)}
+}
 
-// Announce reports DiskPressure until some time after end is called. It waits up to limit for the taint.
-func (a *Announcer) Announce(ctx context.Context, limit time.Duration) (tainted bool, end func(after time.Duration)) {
-	this := a.begin(longestAnnouncement)
+// Announce reports DiskPressure until some time after end is called. It waits up to limit for the taint. why becomes the
+// condition's message, which other tenants may read.
+func (a *Announcer) Announce(ctx context.Context, why string, limit time.Duration) (tainted bool, end func(after time.Duration)) {
+	this := a.begin(Reason, why, longestAnnouncement)
 	select {
 	case tainted = <-this.tainted:
 	case <-time.After(limit):
 	case <-ctx.Done():
 	}
 	return tainted, func(after time.Duration) {
+		defer wait.Wake(a.news)
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		this.until = time.Now().Add(after)
+		for i := range a.open {
+			if a.open[i].number == this.number {
+				a.open[i].until = time.Now().Add(after)
+			}
+		}
 	}
 }
 
-// Once sets the condition for a kubelet that is about to report it. It does not block.
-func (a *Announcer) Once() { a.begin(5 * checkEvery) }
+// Once sets the condition for a kubelet that is about to report it, in the kubelet's words: it would keep cleave's.
+// It does not block.
+func (a *Announcer) Once() {
+	a.begin("KubeletHasDiskPressure", "kubelet has disk pressure", 5*checkEvery)
+}
 
-// Stop ends all announcements. The kubelet's next status clears the condition.
+// Stop ends all announcements.
 func (a *Announcer) Stop() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -79,20 +100,21 @@ func (a *Announcer) Stop() {
 // NodeChanged is called for each change of the node, which may be the kubelet's status. It does not block.
 func (a *Announcer) NodeChanged() { wait.Wake(a.news) }
 
-func (a *Announcer) begin(lasts time.Duration) *announcement {
-	this := &announcement{until: time.Now().Add(lasts), tainted: make(chan bool, 1)}
+func (a *Announcer) begin(reason, message string, lasts time.Duration) announcement {
 	a.current() // nothing else forgets old ones while no API server is known
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.serial++
+	this := announcement{number: a.serial, reason: reason, message: message, until: time.Now().Add(lasts), tainted: make(chan bool, 1)}
 	a.open = append(a.open, this)
 	wait.Wake(a.news)
 	return this
 }
 
-func (a *Announcer) current() []*announcement {
+func (a *Announcer) current() []announcement {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.open = slices.DeleteFunc(a.open, func(o *announcement) bool { return time.Now().After(o.until) })
+	a.open = slices.DeleteFunc(a.open, func(o announcement) bool { return !time.Now().Before(o.until) })
 	return slices.Clone(a.open)
 }
 
@@ -107,11 +129,14 @@ func (a *Announcer) Run(ctx context.Context, node Node, log *zap.Logger) {
 
 // keepUp returns the last result, once no announcement is open or the right has proved to be missing.
 func (a *Announcer) keepUp(ctx context.Context, node Node) (err error) {
+	p := publisher{node: node, since: metav1.Now()}
 	for open := a.current(); len(open) > 0; open = a.current() {
+		latest := open[len(open)-1]
 		var tainted bool
-		tainted, err = publish(ctx, node)
+		tainted, err = p.publish(ctx, latest)
+		denied := kube.Denied(err)
 		for _, o := range open {
-			if (tainted || kube.Denied(err)) && len(o.tainted) == 0 { // nothing else sends
+			if (tainted || denied) && len(o.tainted) == 0 { // nothing else sends
 				o.tainted <- tainted
 			}
 		}
@@ -119,26 +144,74 @@ func (a *Announcer) keepUp(ctx context.Context, node Node) (err error) {
 		if tainted {
 			rest = recheckEvery
 		}
-		if kube.Denied(err) || !wait.For(ctx, rest, a.news) {
-			break
+		if denied {
+			a.Stop()
+			return err
 		}
+		if !wait.For(ctx, min(rest, time.Until(latest.until)), a.news) {
+			return err
+		}
+	}
+	if p.wrote && a.kubeletIsCalm() {
+		return p.withdraw(ctx)
 	}
 	return err
 }
 
+// publisher writes the condition during some announcements that overlap.
+type publisher struct {
+	node Node
+	// since is when the first began.
+	since metav1.Time
+	// wrote says that the condition was set with cleave's reason.
+	wrote bool
+}
+
 // publish sets the condition, or says whether the node has both it and its taint.
-func publish(ctx context.Context, node Node) (tainted bool, _ error) {
+func (p *publisher) publish(ctx context.Context, o announcement) (tainted bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	object, err := node.NodeObject(ctx)
+	object, err := p.node.NodeObject(ctx)
 	if err != nil {
 		return false, err
 	}
-	if since, err := SinceOf(object); err != nil || since != nil {
-		return err == nil && slices.ContainsFunc(object.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure }), err
+	since, err := SinceOf(object)
+	if err != nil {
+		return false, err
 	}
-	return false, node.PatchCondition(ctx, corev1.NodeCondition{
-		Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
-		Reason: "CleaveReportsDiskPressure", Message: "a disk has too little room for this node's pods; see `cleave timeline`",
+	// A kubelet that finds the condition set keeps its words, for all of its transition period.
+	takesOver := o.reason != Reason && ByCleave(object) != ""
+	if since != nil && !takesOver {
+		return slices.ContainsFunc(object.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure }), nil
+	}
+	err = p.node.PatchCondition(ctx, corev1.NodeCondition{
+		Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.Now(), LastTransitionTime: p.since,
+		Reason: o.reason, Message: o.message,
 	})
+	p.wrote = err == nil && o.reason == Reason
+	return false, err
+}
+
+// withdraw restores the kubelet's condition, unless the kubelet has done that.
+func (p *publisher) withdraw(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	object, err := p.node.NodeObject(ctx)
+	if err != nil || ByCleave(object) == "" {
+		return err
+	}
+	return p.node.PatchCondition(ctx, corev1.NodeCondition{
+		Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse, LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
+		Reason: "KubeletHasNoDiskPressure", Message: "kubelet has no disk pressure",
+	})
+}
+
+// ByCleave says why cleave reports DiskPressure for a node; empty if it does not.
+func ByCleave(object *corev1.Node) (why string) {
+	for _, c := range object.Status.Conditions {
+		if c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue && c.Reason == Reason {
+			return c.Message
+		}
+	}
+	return ""
 }

@@ -49,14 +49,14 @@ func TestAnnounce(t *testing.T) {
 		"stopped":                     {fakeNode{}, time.Minute, checkEvery, true, 1},
 		"the eviction hangs":          {fakeNode{}, 0, checkEvery, true, 6},
 		"the right is missing":        {fakeNode{err: apierrors.NewForbidden(corev1.Resource("nodes"), "a", os.ErrPermission)}, 25 * time.Second, 0, false, 1},
-		"other errors are retried":    {fakeNode{err: os.ErrDeadlineExceeded}, checkEvery / 2, 2 * time.Second, false, 11},
+		"other errors are retried":    {fakeNode{err: os.ErrDeadlineExceeded}, checkEvery / 2, 2 * time.Second, false, 12},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			a := NewAnnouncer()
+			a := NewAnnouncer(func() bool { return false })
 			go a.Run(t.Context(), &tc.node, zap.NewNop())
 			<-time.After(time.Hour)
 			began := time.Now()
-			tainted, end := a.Announce(t.Context(), 2*time.Second)
+			tainted, end := a.Announce(t.Context(), "why", 2*time.Second)
 			waited := time.Since(began)
 			if tc.lasts > 0 {
 				end(tc.lasts)
@@ -78,10 +78,10 @@ func TestAClearedConditionIsSetAgain(t *testing.T) {
 	t.Parallel()
 	for watched, want := range map[bool]time.Duration{true: 0, false: checkEvery} {
 		synctest.Test(t, func(t *testing.T) {
-			a, node := NewAnnouncer(), &fakeNode{}
+			a, node := NewAnnouncer(func() bool { return false }), &fakeNode{}
 			go a.Run(t.Context(), node, zap.NewNop())
 			cleared := time.Now().Truncate(10 * time.Second).Add(10 * time.Second)
-			a.Announce(t.Context(), time.Second)
+			a.Announce(t.Context(), "why", time.Second)
 			if <-time.After(time.Until(cleared)); watched {
 				a.NodeChanged()
 			}
@@ -89,6 +89,55 @@ func TestAClearedConditionIsSetAgain(t *testing.T) {
 			synctest.Wait()
 			if len(node.set) != 2 || node.set[1].Sub(cleared) != want {
 				t.Errorf("watched is %t: cleared at %s, and set at %s", watched, cleared, node.set)
+			}
+		})
+	}
+}
+
+// keptNode keeps the condition as it was last written, and has the taint at once.
+type keptNode struct{ written []corev1.NodeCondition }
+
+func (n *keptNode) NodeObject(context.Context) (*corev1.Node, error) {
+	out := &corev1.Node{Status: corev1.NodeStatus{Conditions: n.written[len(n.written)-1:]}}
+	out.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeDiskPressure}}
+	return out, nil
+}
+
+func (n *keptNode) PatchCondition(_ context.Context, c corev1.NodeCondition) error {
+	n.written = append(n.written, c)
+	return nil
+}
+
+func TestWhatTheConditionSaysAfterwards(t *testing.T) {
+	t.Parallel()
+	const calm, pressed = "KubeletHasNoDiskPressure", "KubeletHasDiskPressure"
+	for name, tc := range map[string]struct {
+		before        string
+		isCalm, joins bool
+		want          string
+	}{
+		"cleave takes its own back":                 {before: calm, isCalm: true, want: calm},
+		"not if the kubelet may have a reason, too": {before: calm, want: Reason},
+		"never the kubelet's":                       {before: pressed, isCalm: true, want: pressed},
+		"the kubelet's follows in its own words":    {before: calm, isCalm: true, joins: true, want: pressed},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			first := corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse, Reason: tc.before}
+			if tc.before == pressed {
+				first.Status = corev1.ConditionTrue
+			}
+			a, node := NewAnnouncer(func() bool { return tc.isCalm }), &keptNode{written: []corev1.NodeCondition{first}}
+			go a.Run(t.Context(), node, zap.NewNop())
+			_, end := a.Announce(t.Context(), "why", time.Second)
+			if tc.joins {
+				a.Once()
+			}
+			end(2 * time.Second)
+			<-time.After(2 * time.Second)
+			synctest.Wait()
+			last := node.written[len(node.written)-1]
+			if last.Reason != tc.want || (last.Status == corev1.ConditionFalse) != (tc.want == calm) {
+				t.Errorf("%s: %+v", name, node.written)
 			}
 		})
 	}

@@ -24,13 +24,10 @@ import (
 // How often a waiting call measures the filesystems, and memory and process IDs.
 const pollEvery, headroomEvery = 50 * time.Millisecond, 200 * time.Millisecond
 
-// completingLimit bounds the search for a pod that is completing.
-const completingLimit = 500 * time.Millisecond
-
 // longestSilence is more than the time between two calls of a kubelet that has evicted a pod (SYN-37).
 const longestSilence = 45 * time.Second
 
-// Parts are what a gate works with. Only Poll, Headroom and Completing may block.
+// Parts are what a gate works with. Only Poll and Headroom may block.
 type Parts struct {
 	// Kubelet returns the one that runs now, also if it has just restarted; nil if none is known.
 	Kubelet func() *kubelet.Settings
@@ -40,8 +37,6 @@ type Parts struct {
 	Poll func() (*engine.Summary, error)
 	// Headroom returns nil if memory and process IDs allow a wait, and else the reason.
 	Headroom func() error
-	// Completing is [control.Call.Completing].
-	Completing func(context.Context) bool
 	// Ended gets each call that has waited or was failed.
 	Ended func(Outcome)
 	// SeesLate, unless nil, is called when the kubelet gets to see a shortage, and may have seen it sooner without the gate.
@@ -143,6 +138,8 @@ type call struct {
 	// scarce is the result of Headroom at checkedAt.
 	scarce    error
 	checkedAt time.Time
+	// reason is [control.Wait.Reason].
+	reason string
 }
 
 // hold is a [proxy.GateFunc].
@@ -157,7 +154,7 @@ func (g *Gate) hold(ctx context.Context) error {
 	}
 	c := &call{deadline: began.Add(limit), patience: min(hangsAfter, limit/4)}
 	c.Urgent = g.firstOf(process{k.PID, k.StartTicks})
-	answer := g.decide(ctx, c)
+	answer := g.answer(c)
 	defer func() { g.noteEnd(c, answer, k.EvictionPressureTransition.Value) }()
 	if answer == control.Waits {
 		g.reported.RLock()
@@ -166,7 +163,7 @@ func (g *Gate) hold(ctx context.Context) error {
 	} else if !answer.Fails() {
 		return nil
 	}
-	o := Outcome{At: time.Now(), Waited: time.Since(began), Result: answer, Scarce: c.scarce, Completing: c.Completing}
+	o := Outcome{At: time.Now(), Waited: time.Since(began), Result: answer, Scarce: c.scarce, Reason: c.reason}
 	g.count(func(c *Counts) { c.Results[string(answer)]++; c.Seconds += o.Waited.Seconds() })
 	g.parts.Ended(o)
 	if !answer.Fails() && answer != Stopped {
@@ -212,7 +209,7 @@ func (g *Gate) await(ctx context.Context, c *call) control.Answer {
 	defer g.count(func(c *Counts) { c.Waiting-- })
 	for c.Waiting = true; wait.For(ctx, pollEvery, nil); {
 		c.Urgent = time.Now().After(c.deadline)
-		switch answer := g.decide(ctx, c); {
+		switch answer := g.answer(c); {
 		case !answer.Fails() && g.stopped.Load():
 			return Stopped
 		case answer == control.Urgent && c.scarce == nil:
@@ -224,47 +221,35 @@ func (g *Gate) await(ctx context.Context, c *call) control.Answer {
 	return Cancelled
 }
 
-// decide measures the node and answers a call. Memory and process IDs are read only for a call that
-// would otherwise wait or fail, and the runtime is asked only for one that would leave a shortage to the kubelet.
-func (g *Gate) decide(ctx context.Context, c *call) control.Answer {
-	c.Seen, c.Completing = nil, false
+// answer measures the node and answers a call. Memory and process IDs are read only for a call that
+// would otherwise wait or fail.
+func (g *Gate) answer(c *call) control.Answer {
+	c.Seen = nil
 	if s, err := g.disks.get(c.patience); err == nil {
 		c.Seen = s.Observe()
 	}
-	if g.completionMatters(c.Call) {
-		ctx, cancel := context.WithTimeout(ctx, min(completingLimit, c.patience))
-		defer cancel()
-		c.Completing = g.parts.Completing(ctx)
-	}
-	answer, final := g.ask(c.Call, time.Since(c.checkedAt) < headroomEvery)
+	answer, final := g.ask(c, time.Since(c.checkedAt) < headroomEvery)
 	if !final {
 		_, c.scarce = g.headroom.get(c.patience)
 		c.checkedAt, c.Urgent = time.Now(), c.Urgent || c.scarce != nil
-		answer, _ = g.ask(c.Call, true)
+		answer, _ = g.ask(c, true)
 	}
 	return answer
 }
 
-// completionMatters says that a call would leave a shortage to the kubelet, unless a pod is completing. The Wait stays as it is.
-func (g *Gate) completionMatters(c control.Call) bool {
-	relief := g.parts.Relief()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	_, without := g.wait.Ask(time.Now(), relief, c)
-	c.Completing = true
-	_, with := g.wait.Ask(time.Now(), relief, c)
-	return with == control.Deferred && (without == control.Unable || without == control.Reported)
-}
-
 // ask asks the Wait. Unless the headroom was checked, only an answer that lets the call pass is
 // final; any other leaves the Wait as it was.
-func (g *Gate) ask(c control.Call, checked bool) (_ control.Answer, final bool) {
+func (g *Gate) ask(c *call, checked bool) (_ control.Answer, final bool) {
 	relief := g.parts.Relief()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	next, answer := g.wait.Ask(time.Now(), relief, c)
-	if final = checked || answer != control.Waits && !answer.Fails(); final {
-		g.wait, g.askedAt = next, time.Now()
+	next, answer := g.wait.Ask(time.Now(), relief, c.Call)
+	passes := answer != control.Waits && !answer.Fails()
+	final = checked || passes
+	if final {
+		g.wait = next
+		g.askedAt = time.Now()
+		c.reason = next.Reason()
 	}
 	return answer, final
 }

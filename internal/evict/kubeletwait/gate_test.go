@@ -214,15 +214,3 @@ func TestPressureIsLateOnlyAfterAWait(t *testing.T) {
 		})
 	}
 }
-
-func TestAPassIsDroppedWhileAPodCompletes(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.completing.Store(true)
-	r.passes()
-	r.noGarbage.Store(true)
-	r.available.Store(8 << 30) // more than half of the threshold
-	r.ends(r.call(t.Context()), codes.Unavailable, control.Deferred)
-	r.completing.Store(false)
-	r.check(<-r.call(t.Context()))
-}

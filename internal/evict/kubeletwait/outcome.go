@@ -1,14 +1,17 @@
 package kubeletwait
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // The ends of a wait that are not the decision of [control.Wait].
@@ -29,8 +32,8 @@ type Outcome struct {
 	Result control.Answer
 	// Scarce is the reason for [control.Urgent].
 	Scarce error
-	// Completing is [control.Call.Completing].
-	Completing bool
+	// Reason is [control.Wait.Reason].
+	Reason string
 }
 
 // Event is the outcome for the timeline.
@@ -44,14 +47,11 @@ func (o Outcome) reason() string {
 	case control.Relieved:
 		return "the disk shortage has ended"
 	case control.Deferred:
-		if o.Completing {
-			return "a pod has just completed, and would be evicted before the kubelet notices that"
-		}
-		return "the disk shortage may yet end by itself, so no pod is evicted in this pass"
+		return "the files of an evicted pod are still being deleted, so no other pod is evicted in this pass"
 	case control.Corrected:
 		return "the shortage has ended after cleave stepped in; the kubelet goes on, and reports DiskPressure"
 	case control.Reported:
-		return "the shortage would return unless the node reports DiskPressure" + takesOver
+		return string(policy.PressureNeeded) + takesOver
 	case Stopped:
 		return "cleave stopped or handed over while it was freeing space"
 	case Cancelled:
@@ -61,7 +61,8 @@ func (o Outcome) reason() string {
 	case control.TimedOut:
 		return "the disk is still short" + takesOver
 	default:
-		return "cleave is paused, or can do no better" + takesOver
+		why := explain.NoVictim(engine.Decision{NoVictim: o.Reason})
+		return cmp.Or(why, "cleave is paused, or can do no better") + takesOver
 	}
 }
 

@@ -40,9 +40,9 @@ type rig struct {
 	loop   *evict.Loop
 	client runtimeapi.ImageServiceClient
 
-	kubelet                                 atomic.Pointer[kubelet.Settings]
-	available                               atomic.Uint64
-	scarce, deleting, noGarbage, completing atomic.Bool
+	kubelet                     atomic.Pointer[kubelet.Settings]
+	available                   atomic.Uint64
+	scarce, deleting, noGarbage atomic.Bool
 	// polls and headrooms count the gate's measurements.
 	polls, headrooms atomic.Int32
 	// late counts the calls of SeesLate.
@@ -69,7 +69,6 @@ func newRig(t *testing.T) *rig {
 	r.loop = evict.NewLoop(evict.Parts{Node: r, Reclaimer: r, Memory: r, Pause: pause, Report: func(control.Report) {}, Log: zap.NewNop()})
 	r.gate = New(Parts{
 		Kubelet: r.kubelet.Load, Relief: r.loop.Relief, Ended: func(o Outcome) { r.outcomes <- o }, SeesLate: func() { r.late.Add(1) },
-		Completing: func(context.Context) bool { return r.completing.Load() },
 		Poll: func() (*engine.Summary, error) {
 			r.polls.Add(1)
 			r.statfs.RLock()

@@ -3,9 +3,7 @@ package pullroom
 import (
 	"context"
 	"os"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -164,44 +162,6 @@ func TestAPullThatCompletesAsItIsCancelled(t *testing.T) {
 			defer n.mu.Unlock()
 			if got != "cancelled" || n.size > 0 != needed {
 				t.Errorf("needed by a critical pod %t: %s, and %d MiB of the image are there", needed, got, n.size)
-			}
-		})
-	}
-}
-
-// The pull crosses the threshold after a second.
-func TestAJobsPullIsStoppedOnlyInAPass(t *testing.T) {
-	t.Parallel()
-	for name, tc := range map[string]struct {
-		takes int64
-		pass  time.Duration
-		want  string
-		// inPass is that of its refusal.
-		inPass bool
-	}{
-		"it completes before the pass":   {145, time.Minute, "pulled", false},
-		"a pass comes":                   {145, 1200 * time.Millisecond, "cancelled", true},
-		"it takes half of the threshold": {180, time.Minute, "cancelled", false},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			var waits atomic.Bool
-			n := start(t, 200, 0, nil, func(p *Parts) {
-				p.Claim = func(context.Context, *runtimeapi.PodSandboxConfig, control.PullDisk) (Claim, error) {
-					return Claim{InPass: true}, nil
-				}
-				disks := p.Disks
-				p.Disks = func(ctx context.Context) ([]control.PullDisk, error) {
-					all, err := disks(ctx)
-					all[0].KubeletWaits = waits.Load()
-					return all, err
-				}
-			})
-			time.AfterFunc(tc.pass, func() { waits.Store(n.Relieving()) })
-			if got := n.pull(image{name: "app", download: 10, takes: tc.takes}); got != tc.want {
-				t.Errorf("%s: %s, want %s", name, got, tc.want)
-			}
-			if all := n.Refusals(); slices.ContainsFunc(all, func(r Refusal) bool { return r.InPass }) != tc.inPass {
-				t.Errorf("%s: refusals are %#v", name, all)
 			}
 		})
 	}

@@ -45,9 +45,9 @@ type Runtime interface {
 
 // Claim is a pod's claim to room on a disk; see [control.Pull].
 type Claim struct {
-	Priority        int32
-	Held            int64
-	Movable, InPass bool
+	Priority int32
+	Held     int64
+	Movable  bool
 }
 
 // Parts are what a Guard uses; all but Layers and NewImages are required.
@@ -276,11 +276,11 @@ func (g *Guard) claim(ctx context.Context, p seen, all []seen, d control.PullDis
 			continue
 		}
 		priorities, held[d.Signal] = append(priorities, c.Priority), max(held[d.Signal], c.Held)
-		p.Movable, p.InPass = p.Movable && c.Movable, p.InPass || c.InPass
+		p.Movable = p.Movable && c.Movable
 	}
 	if p.Held = held; !p.Exempt && priorities != nil {
 		p.Priority = slices.Max(priorities)
-		g.change(func() { p.pull.Priority, p.pull.Held, p.pull.InPass = p.Priority, held, p.InPass })
+		g.change(func() { p.pull.Priority, p.pull.Held = p.Priority, held })
 	}
 	return p.Pull
 }

@@ -36,8 +36,6 @@ type Refusal struct {
 	Need   int64 `json:"need"`
 	Room   int64 `json:"room"`
 	Inodes bool  `json:"inodes,omitempty"`
-	// InPass is [control.PullRefusal.InPass]. NoThreshold says that the kubelet has no hard one for the disk.
-	InPass, NoThreshold bool `json:"-"`
 }
 
 // String is safe to print.
@@ -81,7 +79,6 @@ func (g *Guard) Refusals() []Refusal {
 // a pod's retries are logged once.
 func (g *Guard) refuse(p *pull, why control.PullRefusal, cancelled bool) error {
 	r := Refusal{At: time.Now(), Image: p.image, Cancelled: cancelled, Mountpoint: why.On.Mountpoint, Need: why.Need, Room: why.Room, Inodes: why.On.Inodes()}
-	r.InPass, r.NoThreshold = why.InPass, why.On.Hard == 0
 	if m := p.pod.GetMetadata(); m.GetName() != "" {
 		r.Pod, r.UID = m.GetNamespace()+"/"+m.GetName(), m.GetUid()
 	}

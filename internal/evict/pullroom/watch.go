@@ -55,11 +55,10 @@ type watcher struct {
 	reclaiming atomic.Bool
 }
 
-// passed is a verdict that has let pulls go on. short says that they may stay below the hard threshold, and
-// untilPass that they may do so only until the next pass of the kubelet.
+// passed is a verdict that has let pulls go on. short says that they may stay below the hard threshold.
 type passed struct {
-	at               time.Time
-	short, untilPass bool
+	at    time.Time
+	short bool
 }
 
 // start runs a job in the background.
@@ -127,7 +126,7 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, dec
 			delete(w.passed, d.Signal)
 			continue
 		}
-		recent := time.Since(w.passed[d.Signal].at) < speedOver && (reclaiming || w.passed[d.Signal].untilPass || !undecided(d))
+		recent := time.Since(w.passed[d.Signal].at) < speedOver && (reclaiming || !undecided(d))
 		if recent || d.Idle(time.Now(), pulls) || !d.Due(pulls, discarding || busy && d.Available >= d.Hard) {
 			continue
 		}
@@ -174,7 +173,7 @@ func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, re
 	if i < 0 || !disks[i].Due(pulls, w.guard.discards.Load() > 0) {
 		return false, err
 	}
-	d.Available, d.KubeletWaits, d.Speed = disks[i].Available, disks[i].KubeletWaits, w.speed[d.Signal]
+	d.Available, d.Speed = disks[i].Available, w.speed[d.Signal]
 	w.guard.change(func() { d.Reclaimable = w.guard.left[d.Signal] })
 	switch v := control.WatchPulls(time.Now(), pulls, d, disks); {
 	case v.Cancel != nil:
@@ -184,7 +183,7 @@ func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, re
 		delete(w.passed, d.Signal)
 		return true, nil
 	case v.FreeBytes == 0:
-		w.passed[d.Signal] = passed{at: time.Now(), short: d.Available < d.Hard && !v.UntilPass, untilPass: v.UntilPass}
+		w.passed[d.Signal] = passed{at: time.Now(), short: d.Available < d.Hard}
 		for _, p := range all {
 			if p.finished != nil && d.Available < d.Hard {
 				w.guard.change(func() { p.finished.tell(nil); p.pull.answered = true })

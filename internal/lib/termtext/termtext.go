@@ -33,6 +33,19 @@ func Bytes(n uint64) string {
 	return fmt.Sprintf("%.1f%s", value, units[unit])
 }
 
+// Gap tells free bytes from a threshold that [Bytes] formats alike: " (12.0Mi too little)" or " (3.1Mi to go)". It is
+// empty if they look different, or are the same.
+func Gap(freeBytes, thresholdBytes uint64) string {
+	switch {
+	case freeBytes == thresholdBytes || Bytes(freeBytes) != Bytes(thresholdBytes):
+		return ""
+	case freeBytes < thresholdBytes:
+		return " (" + Bytes(thresholdBytes-freeBytes) + " too little)"
+	default:
+		return " (" + Bytes(freeBytes-thresholdBytes) + " to go)"
+	}
+}
+
 // Count formats a number of things whose plural ends in s: "1 pod", "2 pods".
 func Count[N int | int64](n N, thing string) string {
 	if n != 1 {

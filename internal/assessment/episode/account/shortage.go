@@ -13,7 +13,11 @@ import (
 // shortage tells of an eviction or a rejection for a node's disk.
 func (t *teller) shortage() {
 	if t.e.Threshold > 0 {
-		t.recorded("The disk had %s available, and the kubelet evicts below %s.", t.amount(t.e.Available), t.amount(t.e.Threshold))
+		available := t.amount(t.e.Available)
+		if available == t.amount(t.e.Threshold) && t.e.Available < t.e.Threshold {
+			available = "just under " + available
+		}
+		t.recorded("The disk had %s available, and the kubelet evicts below %s.", available, t.amount(t.e.Threshold))
 	}
 	t.order()
 	t.ending()

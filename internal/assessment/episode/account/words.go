@@ -59,7 +59,6 @@ func because(r episode.Reason) string {
 
 // Ending says how a shortage ended, after "the shortage ended"; empty if that is not known.
 func Ending(p episode.Episode) string {
-	const garbage = "the deletion of dead containers and unused images"
 	var last episode.Eviction
 	if len(p.Evicted) > 0 {
 		last = p.Evicted[len(p.Evicted)-1]
@@ -67,14 +66,28 @@ func Ending(p episode.Episode) string {
 	switch {
 	case p.End == episode.AfterNothing:
 		return "without the kubelet, which had no pod left to evict"
-	case p.End == episode.AfterGarbage && p.Until.Sub(last.At) > episode.Pause:
-		return "after " + garbage
 	case p.End == episode.AfterGarbage:
-		return "after the eviction of " + last.Pod + " and " + garbage
+		return afterGarbage(p, last)
 	case p.End == episode.AfterEviction && last.Pod != "":
 		return "after the eviction of " + last.Pod
 	}
 	return ""
+}
+
+// afterGarbage is the ending of a shortage at the kubelet's second look. Its log has the images that it has deleted, but
+// neither its containers nor what others have freed.
+func afterGarbage(p episode.Episode, last episode.Eviction) string {
+	var after []string
+	if p.Until.Sub(last.At) <= episode.Pause {
+		after = append(after, "the eviction of "+last.Pod)
+	}
+	if p.DeletedImages > 0 {
+		after = append(after, "the deletion of "+termtext.Count(p.DeletedImages, "unused image"))
+	}
+	if len(after) == 0 {
+		return "before the kubelet had to evict a pod"
+	}
+	return "after " + strings.Join(after, " and ")
 }
 
 // Pods names the first pods of a list, each once, and counts the rest.

@@ -53,12 +53,18 @@ func diskPressure(facts Facts) []finding.Finding {
 	case since != nil:
 		f.Severity = finding.Error
 		f.Headline = "No disk is short, but new pods can't start yet."
-		f.Summary = "has DiskPressure since " + termtext.Clock(*since, facts.Now) + ": it takes almost no new pods. " +
-			"The kubelet keeps that for some minutes after a shortage; a cleave that evicts reports it for some seconds"
+		f.Summary = "has DiskPressure since " + termtext.Clock(*since, facts.Now) + ": it takes almost no new pods. " + whoReports(facts.Conditions)
 	default:
 		return nil
 	}
 	return []finding.Finding{f}
+}
+
+func whoReports(c Conditions) string {
+	if c.PressureByCleave == "" {
+		return "The kubelet keeps that for some minutes after a shortage"
+	}
+	return "cleave reports that for a minute at most: " + quote(c.PressureByCleave) + ". `cleave timeline` names the pod"
 }
 
 // NotReadyMessage is [Conditions.NotReady] of a node.

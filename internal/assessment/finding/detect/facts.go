@@ -60,6 +60,8 @@ type Conditions struct {
 	Unknown bool
 	// DiskPressureSince is nil if the node does not have that condition.
 	DiskPressureSince *time.Time
+	// PressureByCleave is why cleave reports that condition; empty if the kubelet does.
+	PressureByCleave string
 	// NotReady is the message of the condition Ready, if that is not true.
 	NotReady string
 	// StorageBroken is the message of [BrokenCondition], if that is true. It is only for those who can't check the node.

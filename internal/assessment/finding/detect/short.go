@@ -57,7 +57,11 @@ func tight(facts Facts) (found []finding.Finding) {
 
 // Describe says how much of a disk is available, and below what the kubelet acts.
 func (f Facts) Describe(d assessment.Disk) string {
-	return fmt.Sprintf("%s: %s free of %s; %s", f.filesystem(d.Device).Name, d.Format(d.Available), d.Figure(d.Capacity), f.thresholdText(d))
+	gap := ""
+	if !d.Inodes {
+		gap = termtext.Gap(d.Available, d.Line)
+	}
+	return fmt.Sprintf("%s: %s free of %s%s; %s", f.filesystem(d.Device).Name, d.Format(d.Available), d.Figure(d.Capacity), gap, f.thresholdText(d))
 }
 
 func (f Facts) thresholdText(d assessment.Disk) string {

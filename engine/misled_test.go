@@ -81,7 +81,7 @@ func TestEvictionsInTheKubeletsPlaceHaveNoLimit(t *testing.T) {
 	}
 	for lag, want := range map[time.Duration]bool{0: true, time.Minute: false} {
 		c := Config{Options: Cleave(), TransitionPeriod: time.Minute, KubeletLag: lag}
-		if barred := c.barred(s, &writer, start) != nil; barred != want {
+		if barred := c.nodeLimit(s, writer.UID, writer.Owner) != nil; barred != want {
 			t.Errorf("with a lag of %s: barred %t", lag, barred)
 		}
 	}
