@@ -609,6 +609,7 @@ func (n *node) write(many int64) {
 	if lacks {
 		n.result.Costs.NoSpace += time.Duration(many) * Tick
 	}
+	n.notePressure(many)
 	n.suffer(many)
 }
 

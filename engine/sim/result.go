@@ -69,7 +69,9 @@ type Result struct {
 	ImagesRemoved []string `json:",omitempty"`
 	// Evicted in order, by name; a recreated pod can be in it again.
 	Evicted []string `json:",omitempty"`
-	Costs   Costs
+	// DiskPressure is for how long the node has reported that condition, by the kubelet or by cleave.
+	DiskPressure time.Duration `json:",omitempty"`
+	Costs        Costs
 	// Records of all passes that decided something; only if requested.
 	Records []record.Record `json:"-"`
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/policy"
 )
 
-// spare is what [World.SpareNode] adds to a node.
+// spare is what cleave does to send pods to another node.
 type spare struct {
 	// pressureUntil is the tick until which cleave reports DiskPressure.
 	pressureUntil int64
@@ -22,6 +22,14 @@ func (n *node) goesElsewhere(spec engine.Pod) bool {
 		return false
 	}
 	return n.kubelet.state.Reports(engine.DiskPressure) || n.now < n.spare.pressureUntil
+}
+
+// notePressure adds those of the next ticks to the result in which the node reports DiskPressure.
+func (n *node) notePressure(many int64) {
+	if !n.kubelet.state.Reports(engine.DiskPressure) {
+		many = min(many, max(0, n.spare.pressureUntil-n.now))
+	}
+	n.result.DiskPressure += time.Duration(many) * Tick
 }
 
 // divert has cleave report DiskPressure until some time after a pod has ended.
