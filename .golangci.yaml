@@ -320,6 +320,7 @@ linters:
             - "!$test"
           allow:
             - github.com/cleave-cri/cleave/internal/assessment$
+            - github.com/cleave-cri/cleave/internal/policy
             - github.com/cleave-cri/cleave/internal/lib/bounded
             - github.com/cleave-cri/cleave/internal/lib/clamp
             - github.com/cleave-cri/cleave/internal/assessment/enospc$

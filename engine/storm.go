@@ -64,7 +64,7 @@ const (
 	FreesNothing Bound = "of no use to evict"
 	// FreesTooLittle is in records of earlier engines, for a pod whose eviction would not have ended the shortage.
 	//
-	// Deprecated: no pod is spared for that.
+	// Deprecated: no pod is spared for that any more.
 	FreesTooLittle Bound = "too small to end the shortage"
 	// NoRoom was a hold that ended early.
 	//

@@ -243,7 +243,7 @@ func protection(b engine.Bound) string {
 		engine.OthersHoldMore:   "pods that are further above their requests go first",
 		engine.DisruptionBudget: "its disruption budget forbids the eviction",
 		engine.SparedData:       "reclaim.spareHostPathWriters keeps it from being evicted",
-		engine.FreesTooLittle:   "evicting it would free less than is missing, or than others are about to write",
+		engine.FreesTooLittle:   "evicting it would free less than is missing, or than others are about to write", //nolint:staticcheck // earlier records have it
 		engine.FreesNothing:     "its data would stay, and it has stopped writing or is not the largest writer",
 	}[b]
 }

@@ -42,7 +42,7 @@ func TestEachReasonHasWords(t *testing.T) {
 
 func TestEachProtectionHasWords(t *testing.T) {
 	t.Parallel()
-	for _, why := range []engine.Bound{engine.CriticalPod, engine.WithinRequest, engine.HigherPriority, engine.DisruptionBudget, engine.SparedData, engine.FreesNothing, engine.FreesTooLittle, engine.OthersHoldMore} {
+	for _, why := range []engine.Bound{engine.CriticalPod, engine.WithinRequest, engine.HigherPriority, engine.DisruptionBudget, engine.SparedData, engine.FreesNothing, "too small to end the shortage", engine.OthersHoldMore} {
 		if protection(why) == "" {
 			t.Errorf("no words for %q", why)
 		}

@@ -21,7 +21,7 @@ import (
 )
 
 // A database fills its hostPath, with default event settings. It is warned, and its budget keeps it untouched.
-// Without the budget it is evicted twice, and every view names its waiting successor until the hold is lifted.
+// Without the budget it is evicted, and every view names its waiting successor until the hold is lifted.
 func TestNoSilentOutage(t *testing.T) {
 	if !long() {
 		t.Skipf("takes minutes: `make test-crio` runs it")
@@ -42,7 +42,7 @@ func TestNoSilentOutage(t *testing.T) {
 	}
 	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
 	// It slows down 90 MiB above the threshold, inside the reserve, so that the kubelet never acts.
-	const fills = `rm -f /data/table; exec 3>>/data/table
+	const fills = `exec 3>>/data/table
 		while true; do
 			set -- $(stat -f -c '%a %b %S' /data)
 			n=40; [ $(($1 - $2*89/100)) -gt $((90*1024*1024/$3)) ] || n=1
@@ -66,8 +66,6 @@ func TestNoSilentOutage(t *testing.T) {
 	}
 	t.Log(c.event(ctx, t, report.Evicted, "db-0").Note)
 	testnode.Prints(ctx, t, c.node.Cleave, `(?s)cleave evicted \S+/db-0.* 1 pod evicted`, "status", "--all")
-	c.createDatabase(ctx, t, "db-again", fills)
-	t.Log(c.event(ctx, t, report.Evicted, "db-again").Note)
 	c.createDatabase(ctx, t, "db-1", "sleep 100000")
 	const held = kube.Namespace + "/db-1 is held back: "
 	testnode.Prints(ctx, t, c.node.Cleave, "^HELD   "+held+".*\ncleave holds back 1 pod", "status")

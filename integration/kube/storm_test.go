@@ -86,8 +86,8 @@ type filled struct {
 	evictor *evict.Evictor
 	// maxAge is how old the known pods may be.
 	maxAge atomic.Int64
-	// ownerPerHour is how many pods of one owner may be evicted in an hour.
-	ownerPerHour int
+	// perHour is how many pods may be evicted in an hour.
+	perHour int
 
 	mu      sync.Mutex
 	records []record.Record // guarded by mu; of all passes
@@ -112,7 +112,7 @@ func (f *filled) Observe() (o nodestate.Observation) {
 	}
 	o.Input, o.Config = in, engine.Config{
 		Thresholds: []engine.Threshold{{Signal: engine.NodeFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(10*gib, resource.BinarySI)}}},
-		Options:    engine.Cleave(), OwnerPerHour: f.ownerPerHour, BackOff: time.Millisecond, FreedWait: time.Second,
+		Options:    engine.Cleave(), PerHour: f.perHour, FreedWait: time.Second,
 	}
 	return o
 }
@@ -166,16 +166,16 @@ func (f *filled) Restore() control.Saved {
 	return control.Saved{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSAvailable: {empty}}}}
 }
 
-// newLoop evicts on such a node, at most ownerPerHour pods of an owner in an hour.
-func (f *filled) newLoop(ownerPerHour int) *agentevict.Loop {
-	f.ownerPerHour = ownerPerHour
+// newLoop evicts on such a node, at most perHour pods in an hour.
+func (f *filled) newLoop(perHour int) *agentevict.Loop {
+	f.perHour = perHour
 	return agentevict.NewLoop(agentevict.Parts{
 		Settings: control.Settings{Decider: "test", Evict: true}, Node: f, Reclaimer: f, Evictor: f, Memory: f, Pause: &agentevict.Pause{}, Report: f.report, Log: zap.NewNop(),
 	})
 }
 
-// testStorm is T26: a controller recreates each evicted pod at once. After as many evictions as an
-// owner is allowed in an hour the next pod stays, and the decision says why.
+// testStorm is T26: a controller recreates each evicted pod at once. After as many evictions as a
+// node is allowed in an hour the next pod stays, and the decision says why.
 func (c *cluster) testStorm(t *testing.T) {
 	t.Parallel()
 	const node, most = "storm-node", 4
@@ -195,7 +195,7 @@ func (c *cluster) testStorm(t *testing.T) {
 	eventually(t, "the breaker trips and stays so", func(context.Context) error {
 		var after int
 		for _, r := range f.seen() {
-			if barred(r) && r.Decision.Barred[0].Why == engine.OwnerPerHour {
+			if barred(r) && r.Decision.Barred[0].Why == engine.PerHour {
 				after++
 			}
 		}
