@@ -23,7 +23,9 @@ func statusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Say which disk is short, who fills it, and what happens next",
 		Long: `Say which disk is short of space or inodes, who uses it, what the kubelet or
-cleave will do about it, and which commands show more. Then list the disks.` + withoutDaemon,
+cleave will do about it, and which commands show more. If pods can't start
+or write for another reason, such as a read-only disk, say that first. Then
+list the disks.` + withoutDaemon,
 		Example: `  cleave status
   cleave status --all         # also each disk by kind of data
   cleave status --since 6h    # what grew; needs a running cleave`,
