@@ -8,7 +8,7 @@ import (
 type Pressure struct {
 	// Since is nil if the node does not have DiskPressure.
 	Since *time.Time `json:"since,omitempty"`
-	// ByCleave is why cleave reports it; empty if the kubelet does.
+	// ByCleave is why cleave has set it; empty if the kubelet has.
 	ByCleave string `json:"byCleave,omitempty"`
 	// Unknown says that the API server has not answered.
 	Unknown bool `json:"unknown,omitempty"`

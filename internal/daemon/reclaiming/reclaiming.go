@@ -131,12 +131,6 @@ func newService(o Options) *Service {
 		Kubelet: n.RunningKubelet, Relief: func() control.Relief { return r.pulls.Relief() }, Poll: n.Poll,
 		Headroom: r.headroom,
 		Ended:    func(w kubeletwait.Outcome) { r.opt.Note(w.Event()) },
-		// The kubelet rejects pods at once, which costs Jobs their attempts, but tells the scheduler up to 10 s later.
-		SeesLate: func() {
-			if cfg.Reclaim.Evict && r.loop.MayAct() == nil {
-				r.announcer.Once()
-			}
-		},
 	})
 	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, func(pod admission.Pod, why string) {
 		r.opt.Note(evict.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))

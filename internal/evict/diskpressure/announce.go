@@ -3,6 +3,7 @@ package diskpressure
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,8 +29,11 @@ type Node interface {
 	PatchCondition(context.Context, corev1.NodeCondition) error
 }
 
-// Reason is that of the condition while cleave reports it.
-const Reason = "CleaveReportsDiskPressure"
+// The words of the condition. A kubelet that has pressure of its own meanwhile keeps them.
+const (
+	reason    = "CleaveReportsDiskPressure"
+	ifItLasts = ". If this lasts for minutes, the kubelet has found a shortage too"
+)
 
 // Announcer keeps the scheduler away for some seconds. A node may not taint itself, but it may set its condition
 // DiskPressure, for which the control plane does. The kubelet overwrites the condition with each status, every 10 s. So it
@@ -50,9 +54,9 @@ type Announcer struct {
 }
 
 type announcement struct {
-	number          int
-	reason, message string
-	until           time.Time
+	number int
+	why    string
+	until  time.Time
 	// tainted gets true once the node has the taint, and false if the right is missing.
 	tainted chan bool
 }
@@ -66,7 +70,7 @@ func NewAnnouncer(kubeletIsCalm func() bool) *Announcer {
 // Announce reports DiskPressure until some time after end is called. It waits up to limit for the taint. why becomes the
 // condition's message, which other tenants may read.
 func (a *Announcer) Announce(ctx context.Context, why string, limit time.Duration) (tainted bool, end func(after time.Duration)) {
-	this := a.begin(Reason, why, longestAnnouncement)
+	this := a.begin(why)
 	select {
 	case tainted = <-this.tainted:
 	case <-time.After(limit):
@@ -84,12 +88,6 @@ func (a *Announcer) Announce(ctx context.Context, why string, limit time.Duratio
 	}
 }
 
-// Once sets the condition for a kubelet that is about to report it, in the kubelet's words: it would keep cleave's.
-// It does not block.
-func (a *Announcer) Once() {
-	a.begin("KubeletHasDiskPressure", "kubelet has disk pressure", 5*checkEvery)
-}
-
 // Stop ends all announcements.
 func (a *Announcer) Stop() {
 	a.mu.Lock()
@@ -100,12 +98,12 @@ func (a *Announcer) Stop() {
 // NodeChanged is called for each change of the node, which may be the kubelet's status. It does not block.
 func (a *Announcer) NodeChanged() { wait.Wake(a.news) }
 
-func (a *Announcer) begin(reason, message string, lasts time.Duration) announcement {
+func (a *Announcer) begin(why string) announcement {
 	a.current() // nothing else forgets old ones while no API server is known
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.serial++
-	this := announcement{number: a.serial, reason: reason, message: message, until: time.Now().Add(lasts), tainted: make(chan bool, 1)}
+	this := announcement{number: a.serial, why: why, until: time.Now().Add(longestAnnouncement), tainted: make(chan bool, 1)}
 	a.open = append(a.open, this)
 	wait.Wake(a.news)
 	return this
@@ -163,7 +161,7 @@ type publisher struct {
 	node Node
 	// since is when the first began.
 	since metav1.Time
-	// wrote says that the condition was set with cleave's reason.
+	// wrote says that the condition was set.
 	wrote bool
 }
 
@@ -179,16 +177,14 @@ func (p *publisher) publish(ctx context.Context, o announcement) (tainted bool, 
 	if err != nil {
 		return false, err
 	}
-	// A kubelet that finds the condition set keeps its words, for all of its transition period.
-	takesOver := o.reason != Reason && ByCleave(object) != ""
-	if since != nil && !takesOver {
+	if since != nil {
 		return slices.ContainsFunc(object.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure }), nil
 	}
 	err = p.node.PatchCondition(ctx, corev1.NodeCondition{
 		Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.Now(), LastTransitionTime: p.since,
-		Reason: o.reason, Message: o.message,
+		Reason: reason, Message: o.why + ifItLasts,
 	})
-	p.wrote = err == nil && o.reason == Reason
+	p.wrote = p.wrote || err == nil
 	return false, err
 }
 
@@ -206,11 +202,11 @@ func (p *publisher) withdraw(ctx context.Context) error {
 	})
 }
 
-// ByCleave says why cleave reports DiskPressure for a node; empty if it does not.
+// ByCleave says why cleave has set a node's DiskPressure; empty if it has not.
 func ByCleave(object *corev1.Node) (why string) {
 	for _, c := range object.Status.Conditions {
-		if c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue && c.Reason == Reason {
-			return c.Message
+		if c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue && c.Reason == reason {
+			return strings.TrimSuffix(c.Message, ifItLasts)
 		}
 	}
 	return ""

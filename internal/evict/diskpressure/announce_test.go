@@ -112,14 +112,13 @@ func TestWhatTheConditionSaysAfterwards(t *testing.T) {
 	t.Parallel()
 	const calm, pressed = "KubeletHasNoDiskPressure", "KubeletHasDiskPressure"
 	for name, tc := range map[string]struct {
-		before        string
-		isCalm, joins bool
-		want          string
+		before string
+		isCalm bool
+		want   string
 	}{
 		"cleave takes its own back":                 {before: calm, isCalm: true, want: calm},
-		"not if the kubelet may have a reason, too": {before: calm, want: Reason},
+		"not if the kubelet may have a reason, too": {before: calm, want: reason},
 		"never the kubelet's":                       {before: pressed, isCalm: true, want: pressed},
-		"the kubelet's follows in its own words":    {before: calm, isCalm: true, joins: true, want: pressed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			first := corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse, Reason: tc.before}
@@ -129,9 +128,6 @@ func TestWhatTheConditionSaysAfterwards(t *testing.T) {
 			a, node := NewAnnouncer(func() bool { return tc.isCalm }), &keptNode{written: []corev1.NodeCondition{first}}
 			go a.Run(t.Context(), node, zap.NewNop())
 			_, end := a.Announce(t.Context(), "why", time.Second)
-			if tc.joins {
-				a.Once()
-			}
 			end(2 * time.Second)
 			<-time.After(2 * time.Second)
 			synctest.Wait()

@@ -39,8 +39,6 @@ type Parts struct {
 	Headroom func() error
 	// Ended gets each call that has waited or was failed.
 	Ended func(Outcome)
-	// SeesLate, unless nil, is called when the kubelet gets to see a shortage, and may have seen it sooner without the gate.
-	SeesLate func()
 }
 
 // Gate decides about calls of ImageFsInfo. Its methods may be called from several goroutines.
@@ -57,8 +55,8 @@ type Gate struct {
 	wait   control.Wait
 	caller process
 	counts Counts
-	// askedAt is when a call was last answered, and delayedAt when one last waited or failed.
-	askedAt, delayedAt time.Time
+	// askedAt is when a call was last answered.
+	askedAt time.Time
 }
 
 type process struct {
@@ -155,7 +153,6 @@ func (g *Gate) hold(ctx context.Context) error {
 	c := &call{deadline: began.Add(limit), patience: min(hangsAfter, limit/4)}
 	c.Urgent = g.firstOf(process{k.PID, k.StartTicks})
 	answer := g.answer(c)
-	defer func() { g.noteEnd(c, answer, k.EvictionPressureTransition.Value) }()
 	if answer == control.Waits {
 		g.reported.RLock()
 		defer g.reported.RUnlock()
@@ -174,20 +171,6 @@ func (g *Gate) hold(ctx context.Context) error {
 		why += ", so the disk figures that were read before this call are out of date"
 	}
 	return status.Errorf(codes.Unavailable, "cleave: %s. The runtime is not at fault, and the kubelet tries again by itself; see `cleave timeline`", why)
-}
-
-// noteEnd calls [Parts.SeesLate] if that is due. For a shortage that it did not see, the kubelet would have reported
-// pressure for its transition period.
-func (g *Gate) noteEnd(c *call, answer control.Answer, transition time.Duration) {
-	g.mu.Lock()
-	if c.Waiting || answer.Fails() {
-		g.delayedAt = time.Now()
-	}
-	late := time.Since(g.delayedAt) < transition
-	g.mu.Unlock()
-	if passes := !answer.Fails() && answer != Stopped && answer != Cancelled; late && passes && g.parts.SeesLate != nil && g.parts.Relief().Short(c.Seen) {
-		g.parts.SeesLate()
-	}
 }
 
 // firstOf reports whether this is the first call that is seen from a kubelet. It may be the one

@@ -185,32 +185,3 @@ func TestProbeSurvivesAPanic(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
-
-func TestPressureIsLateOnlyAfterAWait(t *testing.T) {
-	t.Parallel()
-	for name, tc := range map[string]struct {
-		play func(*rig)
-		want int32
-	}{
-		"the kubelet takes over after a wait": {func(r *rig) {
-			call := r.waits(r.t.Context())
-			r.scarce.Store(true)
-			r.ends(call, codes.OK, control.Urgent)
-		}, 1},
-		"without one": {func(r *rig) { r.scarce.Store(true); r.passes() }, 0},
-		"the shortage ends": {func(r *rig) {
-			call := r.waits(r.t.Context())
-			r.free()
-			r.ends(call, codes.Unavailable, control.Relieved)
-		}, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := newRig(t)
-			r.fill()
-			if tc.play(r); r.late.Load() != tc.want {
-				t.Errorf("reported %d times, want %d", r.late.Load(), tc.want)
-			}
-		})
-	}
-}

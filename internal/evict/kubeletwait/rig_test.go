@@ -45,8 +45,6 @@ type rig struct {
 	scarce, deleting, noGarbage atomic.Bool
 	// polls and headrooms count the gate's measurements.
 	polls, headrooms atomic.Int32
-	// late counts the calls of SeesLate.
-	late atomic.Int32
 	// While statfs or observing is locked, the gate's or the loop's measurements hang.
 	statfs, observing sync.RWMutex
 	deleted           chan struct{}
@@ -68,7 +66,7 @@ func newRig(t *testing.T) *rig {
 	pause.Mark("")
 	r.loop = evict.NewLoop(evict.Parts{Node: r, Reclaimer: r, Memory: r, Pause: pause, Report: func(control.Report) {}, Log: zap.NewNop()})
 	r.gate = New(Parts{
-		Kubelet: r.kubelet.Load, Relief: r.loop.Relief, Ended: func(o Outcome) { r.outcomes <- o }, SeesLate: func() { r.late.Add(1) },
+		Kubelet: r.kubelet.Load, Relief: r.loop.Relief, Ended: func(o Outcome) { r.outcomes <- o },
 		Poll: func() (*engine.Summary, error) {
 			r.polls.Add(1)
 			r.statfs.RLock()

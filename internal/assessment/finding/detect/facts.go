@@ -60,7 +60,7 @@ type Conditions struct {
 	Unknown bool
 	// DiskPressureSince is nil if the node does not have that condition.
 	DiskPressureSince *time.Time
-	// PressureByCleave is why cleave reports that condition; empty if the kubelet does.
+	// PressureByCleave is why cleave has set that condition; empty if the kubelet has.
 	PressureByCleave string
 	// NotReady is the message of the condition Ready, if that is not true.
 	NotReady string
