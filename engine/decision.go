@@ -156,7 +156,8 @@ const (
 	EmptyDirLimit  Cause = "emptydirfs.limit"
 	PodLimit       Cause = "ephemeralpodfs.limit"
 	ContainerLimit Cause = "ephemeralcontainerfs.limit"
-	// CameBack is the cause for a pod that is sent back to the scheduler before it has started, because its image does not fit.
+	// CameBack is the cause for a pod that is sent back to the scheduler before it has started: it has come back
+	// despite [Eviction.Divert], or its image does not fit.
 	CameBack Cause = "cameback"
 )
 

@@ -278,7 +278,7 @@ func departureText(r record.Record) (what, text string) {
 		if gone.Error != "" {
 			return "waits", "can't start here, and sending it back to the scheduler failed: " + gone.Error
 		}
-		return "turned away", "turned away while it was pending, so that its replacement can go to a node with room"
+		return "turned away", "was evicted while it was pending, so that a replacement can be scheduled elsewhere"
 	}
 	if gone.Needless {
 		return "gone", "has ended anyway, so the request had no effect"

@@ -12,18 +12,25 @@ pods:
   greedy:
     owner: ReplicaSet default/greedy
     anewAfter: 1s
+    volumes: {scratch: {}}
     containers:
       app:
         image: app
         writes:
-        - {to: layer, bytesPerSecond: 400Mi, atMost: 25Gi}
+        - {to: volume scratch, bytesPerSecond: 800Mi, from: 1m5s, atMost: 25Gi}
+  web:
+    containers:
+      app:
+        image: app
+        writes:
+        - {to: layer, atOnce: 100Mi}
   # It can run only on this node, and comes a minute after the eviction.
   agent:
     owner: DaemonSet default/agent
-    starts: 2m
+    starts: 3m
     anewAfter: 1m
     containers:
       app: {image: app}
 expect:
-  kubelet: {evicted: [greedy], evictionsAtMost: 1}
+  kubelet: {evicted: [web, greedy], evictionsAtMost: 2}
   cleave: {evicted: [greedy], evictionsAtMost: 1}

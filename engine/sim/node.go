@@ -196,7 +196,7 @@ func newNode(w *World, profile Profile) *node {
 		b := &bag{on: n.disks[w.Host[i].Filesystem]}
 		n.hosts = append(n.hosts, host{spec: &w.Host[i], bag: b, flow: newFlow(&w.Host[i].Writer, b, 0)})
 	}
-	n.spare.lastMove = map[string]int64{}
+	n.spare.moves = map[*image][]int64{}
 	n.costs = newCosts(n)
 	n.setUpDeciders(profile)
 	return n

@@ -120,7 +120,7 @@ func (n *node) beginPull(p *pod, img *image) pullState {
 
 func (n *node) refuse(p *pod, img *image, r *control.PullRefusal) pullState {
 	n.event(Event{By: n.cleave.name, What: PullRefused, Subject: img.spec.Name, Bytes: r.Need})
-	n.move(p, r.Need > r.Room)
+	n.move(p, img, r.Need > r.Room)
 	return pullFailed
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -12,8 +13,8 @@ import (
 type spare struct {
 	// pressureUntil is the tick until which cleave reports DiskPressure.
 	pressureUntil int64
-	// lastMove is the tick at which a pod of each owner was last moved for its image.
-	lastMove map[string]int64
+	// moves are the ticks at which pods were moved for each image.
+	moves map[*image][]int64
 }
 
 // goesElsewhere reports whether the scheduler gives a new pod to the spare node. The pod then runs there to its end.
@@ -38,23 +39,21 @@ func (n *node) divert(p *pod, lasts time.Duration) {
 }
 
 // move carries out [policy.Move] for a pod whose pull is refused.
-func (n *node) move(p *pod, tooLarge bool) {
+func (n *node) move(p *pod, img *image, tooLarge bool) {
 	if !n.world.SpareNode || p.engine.Pinned || p.spec.Anew == nil {
 		return
 	}
-	owner := p.engine.Owner
-	facts := policy.RefusedPod{Controller: controllerOf(p), TooLarge: tooLarge && p.refused, SinceMove: -1}
+	moves := slices.DeleteFunc(n.spare.moves[img], func(at int64) bool { return n.now-at >= ticks(policy.MovesCountFor) })
+	n.spare.moves[img] = moves
+	facts := policy.RefusedPod{Controller: controllerOf(p), TooLarge: tooLarge && p.refused, Moves: len(moves)}
+	facts.WasHere = len(moves) > 0 && p.arrived <= moves[len(moves)-1]
 	p.refused = true
-	if last, ok := n.spare.lastMove[owner]; ok {
-		facts.SinceMove = time.Duration(n.now-last) * Tick
-		facts.WasHere = p.arrived <= last
-	}
 	pressure, ok := policy.Move(facts)
 	if !ok {
 		return
 	}
 	if !facts.WasHere {
-		n.spare.lastMove[owner] = n.now
+		n.spare.moves[img] = append(moves, n.now)
 	}
 	p.evicted = true
 	p.endsAt = n.now + 1

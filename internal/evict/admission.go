@@ -49,7 +49,7 @@ func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, held func(pod
 func (a *Admission) Configure(c *proxy.Config) {
 	var holds []map[string]admission.Hold
 	if evictsByAPI(a.cfg) {
-		holds = append(holds, admission.Pods(a.noting(true, a.refusesPod)), admission.Containers(a.pods.runtime.refusesRestart))
+		holds = append(holds, admission.Pods(a.noting(true, a.refusesPod)), admission.Pods(a.sendsBack), admission.Containers(a.pods.runtime.refusesRestart))
 	}
 	if a.cfg.Kube.Admission && a.cfg.Mode == config.ModeCRI {
 		holds = append(holds, admission.Containers(a.noting(false, a.refusesContainer)))
@@ -72,8 +72,8 @@ func (a *Admission) ByContainers() func(context.Context, admission.Pod) string {
 	refusesPod, refusesContainer := a.noting(true, a.refusesPod), a.noting(false, a.refusesContainer)
 	return func(ctx context.Context, pod admission.Pod) string {
 		why := a.pods.runtime.refusesRestart(pod)
-		if why == "" && evicts && a.holdsAny() && a.pods.runtime.hasNone(ctx, pod.UID) {
-			why = refusesPod(pod)
+		if why == "" && evicts && (a.holdsAny() || a.pods.diverter.expects()) && a.pods.runtime.hasNone(ctx, pod.UID) {
+			why = cmp.Or(refusesPod(pod), a.sendsBack(pod))
 		}
 		if why == "" && guards {
 			why = refusesContainer(pod)

@@ -33,14 +33,6 @@ type Kubernetes interface {
 	Pods() kube.View
 }
 
-// How long an eviction waits for the node's taint, and one that is urgent.
-const taintWait, urgentTaintWait = 2 * time.Second, 500 * time.Millisecond
-
-// Pressure reports DiskPressure for the node; [diskpressure.Announcer] implements it.
-type Pressure interface {
-	Announce(ctx context.Context, why string, limit time.Duration) (tainted bool, end func(after time.Duration))
-}
-
 // Messenger tells the cluster, and so the owners of pods, what is done to them.
 type Messenger interface {
 	// Evicting returns the reason of an eviction for the pod's owner, and sends nothing. It takes a fraction
@@ -61,7 +53,7 @@ type PodEvictor struct {
 	kubernetes Kubernetes
 	runtime    *podRuntime
 	messenger  Messenger
-	pressure   Pressure
+	diverter   diverter
 	// Logs keeps the ends of their logs.
 	Logs *KeptLogs
 	log  *zap.Logger
@@ -70,9 +62,10 @@ type PodEvictor struct {
 // NewPodEvictor returns an evictor that stops and removes containers with c.
 func NewPodEvictor(cfg config.Config, n node.Live, c *reclaim.Containers, m Messenger, pressure Pressure, log *zap.Logger) *PodEvictor {
 	return &PodEvictor{
-		standalone: cfg.Reclaim.EvictBy == config.EvictStandalone, node: n, kubernetes: n, messenger: m, pressure: pressure, log: log,
-		runtime: &podRuntime{containers: c, killed: map[string]time.Time{}},
-		Logs:    &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: n.LogDir, log: log},
+		standalone: cfg.Reclaim.EvictBy == config.EvictStandalone, node: n, kubernetes: n, messenger: m, log: log,
+		diverter: diverter{pressure: pressure, slipped: make(chan *kube.Pod, 1), expected: map[string]replacement{}},
+		runtime:  &podRuntime{containers: c, killed: map[string]time.Time{}},
+		Logs:     &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: n.LogDir, log: log},
 	}
 }
 
@@ -108,7 +101,7 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 	}
 	if (p.Logs.on || diverts) && willGo() {
 		if diverts {
-			defer p.divert(ctx, e, known.Pod)()
+			defer p.diverter.divert(ctx, e, known.Pod, p.kubernetes.Pods())()
 		}
 		p.Logs.keep(ctx, e)
 	}
@@ -124,17 +117,6 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 		err = fmt.Errorf("%w: %w", control.ErrBudget, err)
 	}
 	return p.ended(e, outcome, err)
-}
-
-// divert carries out [engine.Eviction.Divert]. It is called before an eviction, and ended after it. The eviction goes on
-// even if no taint comes.
-func (p *PodEvictor) divert(ctx context.Context, e engine.Eviction, pod *kube.Pod) (ended func()) {
-	limit := urgentTaintWait
-	if e.InPass && e.Available > e.Limit.Value()/2 {
-		limit = taintWait
-	}
-	_, end := p.pressure.Announce(ctx, "a pod is evicted for "+string(e.Cause)+", and its replacement is sent to another node", limit)
-	return func() { end(controllerOf(pod).ReplacedWithin()) }
 }
 
 // ended logs a successful eviction, and returns its results for the controller.

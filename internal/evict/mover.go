@@ -23,12 +23,14 @@ import (
 const (
 	// retryAfter tells the kubelet's retry of a pull from the pull for a pod's next container.
 	retryAfter = 5 * time.Second
+	// sameMoveWithin is how long the other pods that wait for an image may take to follow the first: one retry each.
+	sameMoveWithin = 30 * time.Second
 	// sendBackTimeout bounds the wait for the taint, and the call to the API server.
 	sendBackTimeout = 5 * time.Second
 )
 
 // Mover carries out [policy.Move]: it sends a pending pod whose image does not fit back to the scheduler, while the node
-// reports DiskPressure. The kubelet tries again to start a pod that is not moved.
+// reports DiskPressure. It also sends back the replacements that the diverter has caught. The kubelet tries again to start a pod that is not moved.
 type Mover struct {
 	pods func() kube.View
 	// pinned says whether a pod may be unable to run on another node.
@@ -37,9 +39,10 @@ type Mover struct {
 	pressure Pressure
 	sendBack func(ctx context.Context, pod *kube.Pod, why string) (gone bool)
 	stopped  chan pullroom.Refusal
+	slipped  <-chan *kube.Pod
 
-	// These belong to Run. lastMove is by owner, and firstStop by the UID of a pod.
-	lastMove  map[string]move
+	// These belong to Run. moves are by image, the newest last. firstStop is by the UID of a pod.
+	moves     map[string][]move
 	firstStop map[string]time.Time
 }
 
@@ -55,7 +58,7 @@ func NewMover(cfg config.Config, loop *Loop, pods *PodEvictor) *Mover {
 		return nil
 	}
 	return &Mover{
-		pods: pods.kubernetes.Pods, mayAct: loop.MayAct, pressure: pods.pressure, stopped: make(chan pullroom.Refusal, 64),
+		pods: pods.kubernetes.Pods, mayAct: loop.MayAct, pressure: pods.diverter.pressure, slipped: pods.diverter.slipped, stopped: make(chan pullroom.Refusal, 64),
 		pinned: func(uid string) bool {
 			return !slices.ContainsFunc(loop.Node.Observe().Input.Pods, func(p engine.Pod) bool { return p.UID == uid && !p.Pinned })
 		},
@@ -79,7 +82,7 @@ func (m *Mover) Run(ctx context.Context) {
 	if m == nil {
 		return
 	}
-	m.lastMove = map[string]move{}
+	m.moves = map[string][]move{}
 	m.firstStop = map[string]time.Time{}
 	for {
 		select {
@@ -88,12 +91,21 @@ func (m *Mover) Run(ctx context.Context) {
 		case r := <-m.stopped:
 			m.forgetOld()
 			m.consider(ctx, r)
+		case pod := <-m.slipped:
+			if !m.pinned(pod.UID) {
+				m.move(ctx, pod, "the replacement of an evicted pod is kept away", slippedReason(pod), controllerOf(pod).ReplacedWithin())
+			}
 		}
 	}
 }
 
 func (m *Mover) forgetOld() {
-	maps.DeleteFunc(m.lastMove, func(_ string, old move) bool { return time.Since(old.at) > control.PullRememberedFor })
+	for image, moves := range m.moves {
+		m.moves[image] = slices.DeleteFunc(moves, func(old move) bool { return time.Since(old.at) >= policy.MovesCountFor })
+		if len(m.moves[image]) == 0 {
+			delete(m.moves, image)
+		}
+	}
 	maps.DeleteFunc(m.firstStop, func(_ string, at time.Time) bool { return time.Since(at) > control.PullRememberedFor })
 }
 
@@ -104,18 +116,22 @@ func (m *Mover) consider(ctx context.Context, r pullroom.Refusal) {
 	if pod == nil {
 		return
 	}
-	facts := policy.RefusedPod{Controller: controllerOf(pod), TooLarge: m.isRetry(pod) && r.Need > r.Room, SinceMove: -1}
-	if last, ok := m.lastMove[pod.Owner]; ok {
-		facts.SinceMove = time.Since(last.at)
-		_, facts.WasHere = last.pods.Pod(pod.UID, pod.Namespace, pod.Name)
+	moves := m.moves[r.Image]
+	facts := policy.RefusedPod{Controller: controllerOf(pod), HasClaim: len(pod.Claims) > 0, Moves: len(moves)}
+	facts.TooLarge = m.isRetry(pod) && r.Need > r.Room
+	if len(moves) > 0 {
+		last := moves[len(moves)-1]
+		facts.WasHere = has(last.pods, pod) && time.Since(last.at) < sameMoveWithin
 	}
 	pressure, ok := policy.Move(facts)
-	if !ok || m.pinned(pod.UID) || m.mayAct() != nil {
+	if !ok || m.pinned(pod.UID) {
 		return
 	}
 	this := move{at: time.Now(), pods: m.pods()}
-	if m.move(ctx, pod, r.Image, pressure) && !facts.WasHere {
-		m.lastMove[pod.Owner] = this
+	forNode := "the image " + termtext.Name(r.Image) + " does not fit, and its pod goes back to the scheduler"
+	gone := m.move(ctx, pod, forNode, "its image does not fit on this node", pressure)
+	if gone && !facts.WasHere {
+		m.moves[r.Image] = append(moves, this)
 	}
 }
 
@@ -129,13 +145,16 @@ func (m *Mover) isRetry(pod *kube.Pod) bool {
 	return time.Since(first) >= retryAfter
 }
 
-// move sends a pod back once the node is tainted. If the pod has gone, the pressure lasts for some time more.
-func (m *Mover) move(ctx context.Context, pod *kube.Pod, image string, pressure time.Duration) (gone bool) {
-	why := "the image " + termtext.Name(image) + " does not fit, so its pod is sent to another node"
-	tainted, end := m.pressure.Announce(ctx, why, sendBackTimeout)
+// move sends a pod back once the node is tainted. If the pod has gone, the pressure lasts for some time more. forNode
+// and forPod say why, in the node's condition and in the pod's event.
+func (m *Mover) move(ctx context.Context, pod *kube.Pod, forNode, forPod string, pressure time.Duration) (gone bool) {
+	if m.mayAct() != nil {
+		return false
+	}
+	tainted, end := m.pressure.Announce(ctx, forNode, sendBackTimeout)
 	stillWaits := m.waiting(pod.UID, pod.Namespace, pod.Name) != nil
 	if tainted && stillWaits {
-		gone = m.sendBack(ctx, pod, "its image does not fit on this node, which briefly reports DiskPressure")
+		gone = m.sendBack(ctx, pod, forPod+", which now reports DiskPressure")
 	}
 	if !gone {
 		pressure = 0
@@ -144,13 +163,9 @@ func (m *Mover) move(ctx context.Context, pod *kube.Pod, image string, pressure 
 	return gone
 }
 
-// waiting returns a pod that has not started, and whose replacement DiskPressure would keep away; else nil.
+// waiting returns a pod that is still pending, and that DiskPressure would keep away; else nil. Its init containers may have run.
 func (m *Mover) waiting(uid, namespace, name string) *kube.Pod {
-	pod := pending(m.pods(), admission.Pod{UID: uid, Namespace: namespace, Name: name}, time.Now())
-	if pod == nil || pod.Started || pod.ToleratesDiskPressure {
-		return nil
-	}
-	return pod
+	return divertible(m.pods(), admission.Pod{UID: uid, Namespace: namespace, Name: name})
 }
 
 // candidate returns a pod that waits and is not pinned; else nil. m may be nil.

@@ -42,8 +42,8 @@ func TestWhenAPodIsMoved(t *testing.T) {
 		// lasts is the last pressure, in seconds.
 		lasts int
 	}{
-		"at once":       {of("apps/v1", "StatefulSet"), 2, []int{0}, 8},
-		"once a minute": {of("apps/v1", "ReplicaSet"), 15, []int{0, 60, 120}, 2},
+		"at once":                    {of("apps/v1", "StatefulSet"), 1, []int{0}, 10},
+		"five times in five minutes": {of("apps/v1", "ReplicaSet"), 32, []int{0, 10, 20, 30, 40, 300, 310}, 4},
 		"a Job's at its retry, and once in five minutes": {of("batch/v1", "Job"), 70, []int{10, 310, 610}, 60},
 		"a Job's that other pulls have crowded out":      {of("batch/v1", "Job"), 3, nil, 0},
 		"an unknown controller":                          {of("example.org/v1", "Workflow"), 2, nil, 0},
@@ -52,12 +52,13 @@ func TestWhenAPodIsMoved(t *testing.T) {
 			of("batch/v1", "Job")(pod, p)
 			p.meanwhile = func() { p.fails = !p.fails }
 		}, 3, []int{20}, 60},
-		"its eviction fails":     {of("batch/v1", "Job"), 3, []int{10, 20}, 0},
-		"no taint":               {func(_ *kube.Pod, p *fakePressure) { p.fails = true }, 2, nil, 0},
-		"it tolerates the taint": {func(p *kube.Pod, _ *fakePressure) { p.ToleratesDiskPressure = true }, 2, nil, 0},
-		"pinned":                 {func(p *kube.Pod, _ *fakePressure) { p.Pinned = true }, 2, nil, 0},
-		"its sidecar runs":       {func(p *kube.Pod, _ *fakePressure) { p.Started = true }, 2, nil, 0},
-		"it starts meanwhile":    {func(pod *kube.Pod, p *fakePressure) { p.meanwhile = func() { pod.Phase = "Running" } }, 2, nil, 0},
+		"its eviction fails":         {of("batch/v1", "Job"), 3, []int{10, 20}, 0},
+		"no taint":                   {func(_ *kube.Pod, p *fakePressure) { p.fails = true }, 2, nil, 0},
+		"it tolerates the taint":     {func(p *kube.Pod, _ *fakePressure) { p.ToleratesDiskPressure = true }, 2, nil, 0},
+		"pinned":                     {func(p *kube.Pod, _ *fakePressure) { p.Pinned = true }, 2, nil, 0},
+		"it has a claim":             {func(p *kube.Pod, _ *fakePressure) { p.Claims = map[kube.MountPoint]string{{}: "data"} }, 3, []int{0}, 4},
+		"its init container has run": {func(p *kube.Pod, _ *fakePressure) { p.Started = true }, 1, []int{0}, 4},
+		"it starts meanwhile":        {func(pod *kube.Pod, p *fakePressure) { p.meanwhile = func() { pod.Phase = "Running" } }, 2, nil, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var got []int
@@ -81,6 +82,7 @@ func TestWhenAPodIsMoved(t *testing.T) {
 					}
 					pod = new(*pod)
 					pod.UID += "0"
+					pod.Owner += "0" // as a CronJob's Jobs
 					return true
 				},
 			}

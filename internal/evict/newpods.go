@@ -33,6 +33,17 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	return a.holdReason(*bar)
 }
 
+// sendsBack says why a pod goes back to the scheduler instead of starting, "" if it does not.
+func (a *Admission) sendsBack(pod admission.Pod) string {
+	if !a.pods.diverter.expects() || a.loop.MayAct() != nil {
+		return ""
+	}
+	if known := a.pods.diverter.catch(viewWith(pod, a.pods.kubernetes.Pods), pod); known != nil {
+		return slippedReason(known) + ", so this one goes back to the scheduler"
+	}
+	return ""
+}
+
 // holdReason says why a pod may not start, until when, and how to lift the hold.
 func (a *Admission) holdReason(bar engine.Bar) string {
 	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", bar.Owner, bar.Until.UTC().Format(time.RFC3339))

@@ -119,14 +119,14 @@ func TestMove(t *testing.T) {
 		pod  RefusedPod
 		want time.Duration
 	}{
-		"a Deployment's":            {RefusedPod{Controller: ReplicaSet, SinceMove: -1}, 2 * time.Second},
-		"its replacement":           {RefusedPod{Controller: ReplicaSet, SinceMove: 59 * time.Second}, 0},
-		"a minute later":            {RefusedPod{Controller: ReplicaSet, SinceMove: time.Minute}, 2 * time.Second},
-		"another replica":           {RefusedPod{Controller: ReplicaSet, WasHere: true}, 2 * time.Second},
-		"a Job's":                   {RefusedPod{Controller: Job, TooLarge: true, SinceMove: -1}, time.Minute},
-		"one that may fit later":    {RefusedPod{Controller: Job, SinceMove: -1}, 0},
-		"the Job's next":            {RefusedPod{Controller: Job, TooLarge: true, SinceMove: 4 * time.Minute}, 0},
-		"that of an unknown parent": {RefusedPod{TooLarge: true, SinceMove: -1}, 0},
+		"a Deployment's":                       {RefusedPod{Controller: ReplicaSet}, 4 * time.Second},
+		"its fifth":                            {RefusedPod{Controller: ReplicaSet, Moves: 4}, 4 * time.Second},
+		"its sixth":                            {RefusedPod{Controller: ReplicaSet, Moves: 5}, 0},
+		"a replica that was here at the fifth": {RefusedPod{Controller: ReplicaSet, Moves: 5, WasHere: true}, 4 * time.Second},
+		"a Job's":                              {RefusedPod{Controller: Job, TooLarge: true}, time.Minute},
+		"one that may fit later":               {RefusedPod{Controller: Job}, 0},
+		"the next for its image":               {RefusedPod{Controller: Job, TooLarge: true, Moves: 1}, 0},
+		"that of an unknown controller":        {RefusedPod{TooLarge: true}, 0},
 	} {
 		if got, ok := Move(tc.pod); got != tc.want || ok != (tc.want > 0) {
 			t.Errorf("%s: moved %t with %s of pressure, want %s", name, ok, got, tc.want)

@@ -21,32 +21,41 @@ const (
 func (c Controller) ReplacedWithin() time.Duration {
 	switch c {
 	case ReplicaSet:
-		return 2 * time.Second
+		return 4 * time.Second
 	case StatefulSet:
-		return 8 * time.Second
+		return 10 * time.Second
 	default:
 		return 20 * time.Second
 	}
 }
 
+// MovesCountFor is how long a move counts towards the limit of its image.
+const MovesCountFor = 5 * time.Minute
+
+// mostMoves lets a pod go back and forth between several nodes without room, until all of them report pressure at the same
+// moment and the scheduler turns to another.
+const mostMoves = 5
+
 // RefusedPod is a pending pod whose pull was stopped, and that may run on another node.
 type RefusedPod struct {
 	Controller Controller
+	// HasClaim says that it has a persistent volume, which may tie it to this node.
+	HasClaim bool
 	// TooLarge says that its image would not fit even without the other pulls, and was found not to at a retry.
 	TooLarge bool
-	// SinceMove is the time since a pod of its controller was last moved from this node; negative if none was.
-	SinceMove time.Duration
-	// WasHere says that it was on the node then, and so is no replacement.
+	// Moves counts the moves from this node for the same image within [MovesCountFor].
+	Moves int
+	// WasHere says that the pod was on the node at the last of them. It goes with that move, and does not count.
 	WasHere bool
 }
 
 // Move says whether the pod is evicted so that it can run elsewhere, and for how long the node then reports DiskPressure.
 //
-// A node can't know whether the image fits on another. So moves are rare and the pressure is brief: a pod whose image
+// A node can't know whether the image fits on another. So moves are few and the pressure is brief: a pod whose image
 // fits nowhere waits most of the time, and the nodes stay open to others.
 func Move(pod RefusedPod) (pressure time.Duration, ok bool) {
+	limit := mostMoves
 	pressure = pod.Controller.ReplacedWithin()
-	pause := time.Minute
 	switch pod.Controller {
 	case OtherController:
 		return 0, false
@@ -56,12 +65,14 @@ func Move(pod RefusedPod) (pressure time.Duration, ok bool) {
 		}
 		// Each move costs an attempt, so moves are no more frequent than the kubelet's evictions by default. The
 		// pressure outlasts a back-off of 40 s.
+		limit = 1
 		pressure = time.Minute
-		pause = 5 * time.Minute
 	case ReplicaSet, StatefulSet:
+		if pod.HasClaim {
+			limit = 1
+		}
 	}
-	movedRecently := pod.SinceMove >= 0 && pod.SinceMove < pause
-	if movedRecently && !pod.WasHere {
+	if pod.Moves >= limit && !pod.WasHere {
 		return 0, false
 	}
 	return pressure, true

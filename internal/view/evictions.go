@@ -63,6 +63,11 @@ func EvictionOf(e explain.Event, nodeName, had string) episode.Eviction {
 		out.By = ByKubelet
 		return out
 	}
+	if e.What == TurnedAway {
+		out.By = ByCleave
+		out.Rule = episode.TurnedAway
+		return out
+	}
 	cause, _, _ := strings.Cut(strings.TrimPrefix(e.Text, "for "), ",")
 	if out.By, out.Rule = ByCleave, episode.RuleOfCause(engine.Cause(cause)); out.Rule.OfLimit() {
 		out.Rule = episode.SomeLimit // its size is not in the text

@@ -71,6 +71,9 @@ func HeldEvent(at time.Time, pod, uid, usage string) explain.Event {
 	return explain.Event{At: at, What: explain.Held, Pod: pod, UID: uid, Text: usage}
 }
 
+// TurnedAway is the kind of the event for a pod that cleave has evicted before its start.
+const TurnedAway = "turned away"
+
 const kubeletSaid = "by " + ByKubelet + ": "
 
 // ActionOf is an eviction or a deletion as a last action; nil for other events.
@@ -78,6 +81,8 @@ func ActionOf(e explain.Event) *LastAction {
 	switch {
 	case e.Deleted > 0:
 		return &LastAction{At: e.At, By: ByCleave, Text: "reclaimed " + e.Text}
+	case e.What == TurnedAway:
+		return &LastAction{At: e.At, By: ByCleave, Pod: e.Pod, Text: "sent " + e.Pod + " back to the scheduler"}
 	case e.What != "evicted":
 		return nil
 	case !strings.HasPrefix(e.Text, kubeletSaid):
@@ -102,7 +107,7 @@ func (l LastAction) text(now time.Time) string {
 }
 
 // InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
-// a hold, a refused pull, a wait of the kubelet, or a change of the pause.
+// a hold, a refused pull, a pod that was turned away, a wait of the kubelet, or a change of the pause.
 func InHistory(e explain.Event) bool {
-	return e.Marked() || slices.Contains([]string{explain.Held, evict.HoldKind, pullroom.EventKind, evict.PauseKind, kubeletwait.EventKind}, e.What)
+	return e.Marked() || slices.Contains([]string{explain.Held, TurnedAway, evict.HoldKind, pullroom.EventKind, evict.PauseKind, kubeletwait.EventKind}, e.What)
 }

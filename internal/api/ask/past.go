@@ -56,7 +56,7 @@ func FetchEvictions(ctx context.Context, peer api.Peer, stateDir string, r view.
 		h.Events = past.Events
 	}
 	for _, e := range h.Events {
-		if e.What == "evicted" {
+		if e.What == "evicted" || e.What == view.TurnedAway {
 			f.Evictions = append(f.Evictions, view.EvictionOf(e, n.Name, explain.HeldBy(h.Events, e.UID)))
 		}
 	}

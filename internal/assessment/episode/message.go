@@ -26,8 +26,10 @@ const (
 	SomeLimit Rule = "limit"
 	// Requests says that a pod requests more ephemeral storage than the node has left to allocate.
 	Requests Rule = "requests"
-	Memory   Rule = "memory"
-	PIDs     Rule = "pids"
+	// TurnedAway says that cleave has sent a pending pod back to the scheduler.
+	TurnedAway Rule = "turned-away"
+	Memory     Rule = "memory"
+	PIDs       Rule = "pids"
 	// Unknown is the rule of a message that is not known.
 	Unknown Rule = "unknown"
 )

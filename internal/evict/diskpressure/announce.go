@@ -3,7 +3,6 @@ package diskpressure
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -29,11 +28,11 @@ type Node interface {
 	PatchCondition(context.Context, corev1.NodeCondition) error
 }
 
-// The words of the condition. A kubelet that has pressure of its own meanwhile keeps them.
-const (
-	reason    = "CleaveReportsDiskPressure"
-	ifItLasts = ". If this lasts for minutes, the kubelet has found a shortage too"
-)
+// reason is that of the condition while cleave reports it.
+const reason = "CleaveReportsDiskPressure"
+
+// kubeletsStatusWithin is how soon the kubelet writes its next status by default.
+const kubeletsStatusWithin = 12 * time.Second
 
 // Announcer keeps the scheduler away for some seconds. A node may not taint itself, but it may set its condition
 // DiskPressure, for which the control plane does. The kubelet overwrites the condition with each status, every 10 s. So it
@@ -119,15 +118,42 @@ func (a *Announcer) current() []announcement {
 // Run keeps the condition set during announcements, until ctx ends.
 func (a *Announcer) Run(ctx context.Context, node Node, log *zap.Logger) {
 	for wait.On(ctx, a.news) {
-		if err := a.keepUp(ctx, node); err != nil && ctx.Err() == nil {
+		if err := a.report(ctx, node); err != nil && ctx.Err() == nil {
 			log.Warn("reporting DiskPressure failed, so a pod's replacement may come back to this node; `cleave doctor` checks the rights", zap.Error(err))
 		}
 	}
 }
 
+// report sets the condition while announcements are open, and then leaves it as the kubelet would have it.
+func (a *Announcer) report(ctx context.Context, node Node) error {
+	p := &publisher{node: node}
+	for {
+		err := a.keepUp(ctx, p)
+		switch {
+		case !p.wrote || kube.Denied(err) || ctx.Err() != nil:
+			return err
+		case a.kubeletIsCalm():
+			return p.restore(ctx, corev1.ConditionFalse, "KubeletHasNoDiskPressure", "kubelet has no disk pressure")
+		case a.staysIdle(ctx, kubeletsStatusWithin):
+			// A kubelet that has pressure of its own has left the condition as it was, with cleave's words.
+			return p.restore(ctx, corev1.ConditionTrue, "KubeletHasDiskPressure", "kubelet has disk pressure")
+		}
+	}
+}
+
+// staysIdle waits, and reports whether no announcement has begun meanwhile.
+func (a *Announcer) staysIdle(ctx context.Context, lasts time.Duration) bool {
+	for end := time.Now().Add(lasts); time.Now().Before(end); {
+		if !wait.For(ctx, time.Until(end), a.news) || len(a.current()) > 0 {
+			return false
+		}
+	}
+	return true
+}
+
 // keepUp returns the last result, once no announcement is open or the right has proved to be missing.
-func (a *Announcer) keepUp(ctx context.Context, node Node) (err error) {
-	p := publisher{node: node, since: metav1.Now()}
+func (a *Announcer) keepUp(ctx context.Context, p *publisher) (err error) {
+	p.since = metav1.Now()
 	for open := a.current(); len(open) > 0; open = a.current() {
 		latest := open[len(open)-1]
 		var tainted bool
@@ -149,9 +175,6 @@ func (a *Announcer) keepUp(ctx context.Context, node Node) (err error) {
 		if !wait.For(ctx, min(rest, time.Until(latest.until)), a.news) {
 			return err
 		}
-	}
-	if p.wrote && a.kubeletIsCalm() {
-		return p.withdraw(ctx)
 	}
 	return err
 }
@@ -182,23 +205,26 @@ func (p *publisher) publish(ctx context.Context, o announcement) (tainted bool, 
 	}
 	err = p.node.PatchCondition(ctx, corev1.NodeCondition{
 		Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.Now(), LastTransitionTime: p.since,
-		Reason: reason, Message: o.why + ifItLasts,
+		Reason: reason, Message: o.why,
 	})
 	p.wrote = p.wrote || err == nil
 	return false, err
 }
 
-// withdraw restores the kubelet's condition, unless the kubelet has done that.
-func (p *publisher) withdraw(ctx context.Context) error {
+// restore replaces a condition that still has cleave's words by one in the kubelet's.
+func (p *publisher) restore(ctx context.Context, status corev1.ConditionStatus, reason, message string) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	object, err := p.node.NodeObject(ctx)
 	if err != nil || ByCleave(object) == "" {
 		return err
 	}
+	changed := p.since
+	if status == corev1.ConditionFalse {
+		changed = metav1.Now()
+	}
 	return p.node.PatchCondition(ctx, corev1.NodeCondition{
-		Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse, LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
-		Reason: "KubeletHasNoDiskPressure", Message: "kubelet has no disk pressure",
+		Type: corev1.NodeDiskPressure, Status: status, LastHeartbeatTime: metav1.Now(), LastTransitionTime: changed, Reason: reason, Message: message,
 	})
 }
 
@@ -206,7 +232,7 @@ func (p *publisher) withdraw(ctx context.Context) error {
 func ByCleave(object *corev1.Node) (why string) {
 	for _, c := range object.Status.Conditions {
 		if c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue && c.Reason == reason {
-			return strings.TrimSuffix(c.Message, ifItLasts)
+			return c.Message
 		}
 	}
 	return ""

@@ -114,11 +114,13 @@ func TestWhatTheConditionSaysAfterwards(t *testing.T) {
 	for name, tc := range map[string]struct {
 		before string
 		isCalm bool
+		later  time.Duration
 		want   string
 	}{
-		"cleave takes its own back":                 {before: calm, isCalm: true, want: calm},
-		"not if the kubelet may have a reason, too": {before: calm, want: reason},
-		"never the kubelet's":                       {before: pressed, isCalm: true, want: pressed},
+		"cleave takes its own back":                    {before: calm, isCalm: true, want: calm},
+		"not if the kubelet may have a reason, too":    {before: calm, want: reason},
+		"one that the kubelet has kept gets its words": {before: calm, later: kubeletsStatusWithin, want: pressed},
+		"never the kubelet's":                          {before: pressed, isCalm: true, want: pressed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			first := corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse, Reason: tc.before}
@@ -129,7 +131,7 @@ func TestWhatTheConditionSaysAfterwards(t *testing.T) {
 			go a.Run(t.Context(), node, zap.NewNop())
 			_, end := a.Announce(t.Context(), "why", time.Second)
 			end(2 * time.Second)
-			<-time.After(2 * time.Second)
+			<-time.After(2*time.Second + tc.later)
 			synctest.Wait()
 			last := node.written[len(node.written)-1]
 			if last.Reason != tc.want || (last.Status == corev1.ConditionFalse) != (tc.want == calm) {

@@ -25,6 +25,8 @@ func Brief(r episode.Rule) string {
 		return "short of process IDs"
 	case episode.Requests:
 		return "its request did not fit"
+	case episode.TurnedAway:
+		return "sent back to the scheduler"
 	}
 	if r.OfLimit() {
 		return "over its limit"
@@ -45,6 +47,8 @@ func because(r episode.Reason) string {
 		return "because its node was " + Brief(r.Rule) + ", not of disk space"
 	case episode.Requests:
 		return "because it requests more ephemeral storage than its node had left to allocate"
+	case episode.TurnedAway:
+		return "before it started: its image did not fit on the node, or the pod that it replaced had just filled a disk there"
 	case episode.PodLimit:
 		return "because the pod as a whole exceeded its limit of " + size(r.LimitBytes)
 	case episode.ContainerLimit:

@@ -3,7 +3,6 @@ package detect
 import (
 	"cmp"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -54,18 +53,15 @@ func diskPressure(facts Facts) []finding.Finding {
 	case since != nil:
 		f.Severity = finding.Error
 		f.Headline = "No disk is short, but new pods can't start yet."
-		f.Summary = "has DiskPressure since " + termtext.Clock(*since, facts.Now) + ": it takes almost no new pods. " + whoReports(facts.Conditions.PressureByCleave, facts.Now.Sub(*since))
+		f.Summary = "has DiskPressure since " + termtext.Clock(*since, facts.Now) + ": it takes almost no new pods. " + whoReports(facts.Conditions.PressureByCleave)
 	default:
 		return nil
 	}
 	return []finding.Finding{f}
 }
 
-// longestByCleave is more than cleave keeps DiskPressure for one pod. After that it is the kubelet's, whatever its message says.
-const longestByCleave = 90 * time.Second
-
-func whoReports(byCleave string, lasted time.Duration) string {
-	if byCleave == "" || lasted > longestByCleave {
+func whoReports(byCleave string) string {
+	if byCleave == "" {
 		return "The kubelet keeps that for some minutes after a shortage"
 	}
 	return "cleave has set that: " + quote(byCleave) + ". `cleave timeline` names the pod"

@@ -106,12 +106,13 @@ func cantStart(waits []podstart.Wait) string {
 	return termtext.Count(len(waits), "pod") + " can't start"
 }
 
-// notOnPurpose leaves out the pods that have findings of their own: cleave holds them back, or they lack space.
+// notOnPurpose leaves out the pods that have findings of their own: cleave holds them back or has stopped their pulls, or they lack space.
 func (f Facts) notOnPurpose(waits []podstart.Wait) []podstart.Wait {
 	return slices.DeleteFunc(waits, func(w podstart.Wait) bool {
 		isHeld := slices.ContainsFunc(f.Held, func(h assessment.Hold) bool { return h.Pod.String() == w.Pod })
 		lacksSpace := slices.ContainsFunc(f.FailingPods, func(p enospc.Failure) bool { return p.Namespace+"/"+p.Pod == w.Pod })
-		return isHeld || lacksSpace
+		pullIsRefused := len(f.RefusedPulls) > 0 && strings.Contains(w.Error, "cleave: pull of ")
+		return isHeld || lacksSpace || pullIsRefused
 	})
 }
 

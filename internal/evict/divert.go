@@ -1,0 +1,101 @@
+package evict
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/proxy/admission"
+)
+
+// How long an eviction waits for the node's taint, and one that is urgent.
+const taintWait, urgentTaintWait = 2 * time.Second, 500 * time.Millisecond
+
+// Pressure reports DiskPressure for the node; [diskpressure.Announcer] implements it.
+type Pressure interface {
+	Announce(ctx context.Context, why string, limit time.Duration) (tainted bool, end func(after time.Duration))
+}
+
+// diverter carries out [engine.Eviction.Divert]. Each status of the kubelet clears the taint for a moment. So that the result
+// does not depend on that, one replacement that arrives despite the pressure is sent back.
+type diverter struct {
+	pressure Pressure
+	// slipped is read by the [Mover].
+	slipped chan *kube.Pod
+
+	mu sync.Mutex
+	// expected is by owner; guarded by mu.
+	expected map[string]replacement
+}
+
+// replacement is a pod that comes before some time, and that is not among those that the node had.
+type replacement struct {
+	before time.Time
+	had    kube.View
+}
+
+// divert is called before an eviction, and ended after it. The eviction goes on even if no taint comes.
+func (d *diverter) divert(ctx context.Context, e engine.Eviction, pod *kube.Pod, pods kube.View) (ended func()) {
+	limit := urgentTaintWait
+	if e.InPass && e.Available > e.Limit.Value()/2 {
+		limit = taintWait
+	}
+	lasts := controllerOf(pod).ReplacedWithin()
+	tainted, end := d.pressure.Announce(ctx, "a pod is evicted for "+string(e.Cause)+", and its replacement is kept away", limit)
+	if tainted && pod.ReplacedForFree() && !e.HoldReplacement {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.expected[pod.Owner] = replacement{time.Now().Add(lasts), pods}
+	}
+	return func() { end(lasts) }
+}
+
+// expects reports whether a replacement may slip in.
+func (d *diverter) expects() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.expected, func(_ string, r replacement) bool { return time.Now().After(r.before) })
+	return len(d.expected) > 0
+}
+
+// catch has a pod sent back that is about to start, if it is an expected replacement, and returns it; else nil.
+func (d *diverter) catch(view kube.View, starting admission.Pod) *kube.Pod {
+	pod := divertible(view, starting)
+	if pod == nil || pod.Started {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	expected := d.expected[pod.Owner]
+	if !time.Now().Before(expected.before) || has(expected.had, pod) {
+		return nil
+	}
+	select {
+	case d.slipped <- pod:
+		delete(d.expected, pod.Owner)
+		return pod
+	default:
+		return nil
+	}
+}
+
+// divertible returns a pending pod whose replacement DiskPressure would keep away; else nil.
+func divertible(view kube.View, starting admission.Pod) *kube.Pod {
+	pod := pending(view, starting, time.Now())
+	if pod == nil || pod.ToleratesDiskPressure {
+		return nil
+	}
+	return pod
+}
+
+func has(view kube.View, pod *kube.Pod) bool {
+	_, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
+	return ok
+}
+
+func slippedReason(pod *kube.Pod) string {
+	return "an earlier pod of " + pod.Owner + " has just been evicted from this node"
+}

@@ -1,0 +1,47 @@
+package evict
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/proxy/admission"
+)
+
+func TestWhichReplacementIsSentBack(t *testing.T) {
+	t.Parallel()
+	of := func(version, kind, phase string) *kube.Pod {
+		return &kube.Pod{UID: "new", Phase: phase, Owner: kind, Controllers: []kube.Controller{{APIVersion: version, Kind: kind}}}
+	}
+	web, job := of("apps/v1", "ReplicaSet", "Pending"), of("batch/v1", "Job", "Pending")
+	sibling := new(*web)
+	sibling.UID = "old"
+	for name, tc := range map[string]struct {
+		evicted, next *kube.Pod
+		after, seen   time.Duration
+		noTaint, want bool
+	}{
+		"one that has slipped in":     {evicted: web, next: web, want: true},
+		"one that comes later":        {evicted: web, next: web, after: controllerOf(web).ReplacedWithin()},
+		"a pod that was here before":  {evicted: web, next: sibling},
+		"the node got no taint":       {evicted: web, next: web, noTaint: true},
+		"another owner's pod":         {evicted: web, next: of("apps/v1", "StatefulSet", "Pending")},
+		"a running pod's new sandbox": {evicted: web, next: of("apps/v1", "ReplicaSet", "Running")},
+		"its phase may be outdated":   {evicted: web, next: web, seen: cluster.PodsMaxAge + time.Second},
+		"it would cost an attempt":    {evicted: job, next: job},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			d := diverter{pressure: &fakePressure{fails: tc.noTaint, meanwhile: func() {}}, slipped: make(chan *kube.Pod, 2), expected: map[string]replacement{}}
+			d.divert(t.Context(), engine.Eviction{}, tc.evicted, kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now(), Pods: []*kube.Pod{sibling}}))()
+			<-time.After(tc.after)
+			view := kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now().Add(-tc.seen), Pods: []*kube.Pod{tc.next}})
+			catch := func() bool { return d.catch(view, admission.Pod{UID: tc.next.UID}) != nil }
+			if got, again := catch(), catch(); got != tc.want || again || len(d.slipped) > 0 != tc.want {
+				t.Errorf("%s: sent back %t, and the next one %t", name, got, again)
+			}
+		})
+	}
+}
