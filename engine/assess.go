@@ -36,7 +36,7 @@ func (a Assessment) Due() bool { return a.Victim != nil && a.Available < a.Victi
 
 // Roomy says that half of the threshold is still free if the kubelet drops a pass.
 //
-// Deprecated: no eviction is deferred.
+// Deprecated: no pass is dropped for a shortage that may end by itself.
 func (a Assessment) Roomy() bool {
 	return float64(a.Available)-float64(a.Rate)*(LongestRest+stopTime).Seconds() >= float64(a.Line)/2
 }

@@ -135,12 +135,11 @@ type Eviction struct {
 	InPass bool `json:",omitempty"`
 	// WithPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure and takes no new pods.
 	WithPressure bool `json:",omitempty"`
-	// Deferred is set only in records of earlier engines, which gave a shortage time to end by itself.
-	//
-	// Deprecated: no eviction is deferred.
+	// Deferred says that the disk has just run short and stopped filling, so the shortage may end before the kubelet sees it. Where no pass can
+	// wait, the pod stays until the kubelet has had one.
 	Deferred bool `json:",omitempty"`
 	// Divert says that the node reports DiskPressure while the pod's replacement is scheduled, so that it goes elsewhere.
-	// HoldReplacement keeps one from starting that can't go elsewhere; see [Config.TurnedAway].
+	// HoldReplacement keeps one from starting that has found no other node; see [Config.TurnedAway].
 	Divert, HoldReplacement bool `json:",omitempty"`
 	// RetryAt is set only in records of earlier engines.
 	//

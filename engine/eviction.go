@@ -1,6 +1,10 @@
 package engine
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/cleave-cri/cleave/internal/policy"
+)
 
 const (
 	// reserveShare says that 0.5 % of a filesystem, up to the margin, is kept from data that stays.
@@ -26,8 +30,9 @@ func (s *selection) eviction(cause Grower, victim Ranked) Eviction {
 	e := s.config.evict(pod, threshold, s.stats[pod.UID], s.observed())
 	e.WithPressure = withPressure
 	e.InPass = withPressure || !urgent
+	e.Deferred = e.InPass && s.Threshold.Hard() && s.mayBeSpike()
 	e.Divert = pod.Owner != "" && !pod.Pinned
-	e.HoldReplacement = s.holdsReplacement(cause, pod)
+	e.HoldReplacement = s.holdsReplacement(cause, victim)
 	if cause.Lasting {
 		e.Subject = LastingData(threshold.Signal, s.layout)
 	} else {
@@ -71,6 +76,13 @@ func (s *selection) isAboutToFill() bool {
 	return float64(usable) < rate*EvictionLead.Seconds()
 }
 
+// mayBeSpike is [Eviction.Deferred]: the disk has crossed the threshold in the last seconds, and has stopped filling.
+func (s *selection) mayBeSpike() bool {
+	h := s.sinceCrossing()
+	justCrossed := h[0].Available >= s.Line && s.in.Now.Sub(h[1].At) < policy.PassWithin
+	return justCrossed && s.history.last(stopTime).lost() <= s.margin()/trackedShare
+}
+
 // needsPressure is [Eviction.WithPressure]: the shortage has returned, or the eviction only replaces one of the kubelet.
 func (s *selection) needsPressure(pod *Pod) bool {
 	if s.config.KubeletLag > 0 {
@@ -91,16 +103,19 @@ func (s *selection) ownerLostPod(pod *Pod) bool {
 	return pod.Owner != "" && slices.ContainsFunc(s.state.Gone, func(d Departure) bool { return d.UID != pod.UID && d.Owner == pod.Owner })
 }
 
-// holdsReplacement is [Eviction.HoldReplacement]. A DaemonSet's pod is back within a second, whatever the scheduler knows.
-// In mode crio a replacement is held as the kubelet would have refused it.
-func (s *selection) holdsReplacement(cause Grower, pod *Pod) bool {
-	if !pod.Pinned {
+// holdsReplacement is [Eviction.HoldReplacement]: the replacement is likely to fill the disk again while the kubelet would
+// have kept it away. In mode crio a pinned one is held as the kubelet would have refused it.
+func (s *selection) holdsReplacement(cause Grower, victim Ranked) bool {
+	pod := victim.pod
+	if pod.Owner == "" {
 		return false
 	}
-	if s.config.KubeletLag > 0 {
+	if pod.Pinned && s.config.KubeletLag > 0 {
 		return true
 	}
-	return pod.ownerKind() == "DaemonSet" || cause.Lasting || s.ownerLostPod(pod)
+	recently := s.history.last(s.config.TransitionPeriod).growthOf(PodGrower, pod.UID)
+	writesFast := 2*recently.Grown > s.frees(victim)
+	return writesFast || cause.Lasting || s.ownerLostPod(pod)
 }
 
 // graceWhileKubeletWaits shortens the grace period of a pod that has to end before the kubelet evicts another.

@@ -10,33 +10,33 @@ import (
 
 func TestHowAVictimGoes(t *testing.T) {
 	t.Parallel()
-	const inPass, diverted, withPressure = "InPass", "Divert InPass", "Divert InPass WithPressure"
+	const inPass, diverted, withPressure = "InPass", "Divert Hold InPass", "Divert Hold InPass WithPressure"
 	fast, flood := steadily(50*mib, 200, forever), steadily(3*gib, 200, forever)
 	writer, bare := named("writer"), Pod{UID: "writer"}
 	pinned, twin := Pod{UID: "writer", Owner: writer.Owner, Pinned: true}, Pod{UID: "twin", Owner: writer.Owner}
-	daemon := Pod{UID: "writer", Owner: "DaemonSet writer", Pinned: true}
 	with := func(pods ...actor) story { return story{room: 2 * gib, pods: pods} }
 	after := func(owner string, ago time.Duration, st story) story {
 		st.gone = []Departure{{UID: "earlier", Owner: owner, At: start.Add(-ago)}}
 		return st
 	}
+	leaking := story{room: 100 * mib, pods: []actor{{Pod: pinned, layer: always(20 * gib).and(steadily(20*mib, 0, forever))}}}
 	oneBad := with(actor{Pod: writer, layer: fast}, actor{Pod: twin})
 	for name, tc := range map[string]struct {
 		story
 		want string
 	}{
 		"a pod that may run elsewhere":           {with(actor{Pod: writer, layer: fast}), diverted},
-		"a pinned pod":                           {with(actor{Pod: pinned, layer: fast}), inPass},
-		"a DaemonSet's":                          {with(actor{Pod: daemon, layer: fast}), "Hold InPass"},
+		"a pinned pod":                           {with(actor{Pod: pinned, layer: fast}), "Hold InPass"},
+		"one that has leaked for days":           {leaking, inPass},
+		"its second":                             {after(writer.Owner, 30*time.Minute, leaking), "Hold InPass"},
+		"one file":                               {with(actor{Pod: bare, layer: file(3*gib, 200, forever)}), "Deferred InPass"},
 		"it has no replacement":                  {with(actor{Pod: bare, layer: fast}), inPass},
 		"the owner's second":                     {after(writer.Owner, 30*time.Minute, oneBad), withPressure},
 		"soon after another owner's":             {after("other", 0, oneBad), withPressure},
 		"long after another owner's":             {after("other", 30*time.Minute, oneBad), diverted},
-		"a pinned pod's second":                  {after(writer.Owner, 0, with(actor{Pod: pinned, layer: fast})), "Hold InPass"},
-		"a pinned pod after another owner's":     {after("other", 0, with(actor{Pod: pinned, layer: fast})), inPass},
 		"a flood":                                {with(actor{Pod: bare, layer: flood}), ""},
 		"a flood that has returned":              {after(writer.Owner, 0, with(actor{Pod: writer, layer: flood})), withPressure},
-		"data that stays":                        {with(actor{Pod: writer, hostPath: fast}), "Divert"},
+		"data that stays":                        {with(actor{Pod: writer, hostPath: fast}), "Divert Hold"},
 		"that of a pinned pod":                   {with(actor{Pod: pinned, hostPath: fast}), "Hold"},
 		"a disk that the kubelet does not watch": {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: bare, layer: fast}}}, ""},
 	} {
@@ -46,7 +46,7 @@ func TestHowAVictimGoes(t *testing.T) {
 			if victim(d) != "writer" || room == -10*gib {
 				t.Fatalf("%s is evicted with %d MiB of room: %s", victim(d), room/mib, d.NoVictim)
 			}
-			how := map[string]bool{"InPass": d.Victim.InPass, "WithPressure": d.Victim.WithPressure, "Divert": d.Victim.Divert, "Hold": d.Victim.HoldReplacement}
+			how := map[string]bool{"InPass": d.Victim.InPass, "WithPressure": d.Victim.WithPressure, "Divert": d.Victim.Divert, "Hold": d.Victim.HoldReplacement, "Deferred": d.Victim.Deferred}
 			maps.DeleteFunc(how, func(_ string, set bool) bool { return !set })
 			if got := strings.Join(slices.Sorted(maps.Keys(how)), " "); got != tc.want {
 				t.Errorf("it goes %q, want %q", got, tc.want)

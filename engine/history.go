@@ -168,7 +168,12 @@ func (h History) with(now UsageSample, short bool, lag time.Duration) History {
 		if age < lag {
 			longest = laggingGap
 		}
-		if h[i].At.Sub(h[i-1].At) < sampleApart || gap <= min(age-attributionTime, longest) || short && now.At.Sub(h[i].At) > historySpan {
+		// A peak of free space may be all that tells two short spikes from one shortage.
+		isPeak := h[i].Available > max(h[i-1].Available, h[i+1].Available)
+		tooClose := h[i].At.Sub(h[i-1].At) < sampleApart && !isPeak
+		thinsOut := gap <= min(age-attributionTime, longest)
+		tooOld := short && now.At.Sub(h[i].At) > historySpan
+		if tooClose || thinsOut || tooOld {
 			h = slices.Delete(h, i, i+1)
 		}
 	}

@@ -456,3 +456,22 @@ func TestANeighbourThatHasJustWrittenFastWaitsForANewPodsBurst(t *testing.T) {
 		}
 	}
 }
+
+// The only pass between two spikes comes right after one that saw the first.
+func TestTwoSpikesAreNotOneShortage(t *testing.T) {
+	t.Parallel()
+	for firstEnds, want := range map[int64]string{203: "none", 207: "second"} {
+		st := story{room: gib, pods: []actor{
+			{Pod: named("first"), layer: file(2*gib, 200, firstEnds)},
+			{Pod: named("second"), layer: file(3*gib, 207, forever)},
+		}}
+		n, _, _ := st.until(203).play(t)
+		between := st.input(n, 203)
+		between.Now = between.Now.Add(-time.Second / 2)
+		n.State, _ = n.Sync(n.State, between)
+		n.State, _ = n.Sync(n.State, st.input(n, 207))
+		if _, d := n.Sync(n.State, st.input(n, 208)); victim(d) != want {
+			t.Errorf("if the first ends at %d: %s is evicted, want %s", firstEnds, victim(d), want)
+		}
+	}
+}

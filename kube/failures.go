@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -40,17 +41,25 @@ func (p *wirePod) wait() *podstart.Wait {
 	if len(containers) == 0 && p.Status.Phase != "Pending" { // a manifest has no status
 		return nil
 	}
-	scheduled := p.Metadata.CreationTimestamp
-	for _, c := range p.Status.Conditions {
-		if c.Type == corev1.PodScheduled && c.LastTransitionTime.After(scheduled) {
-			scheduled = c.LastTransitionTime
-		}
-	}
-	wait := podstart.Of(p.Metadata.Namespace+"/"+p.Metadata.Name, scheduled, containers)
+	wait := podstart.Of(p.Metadata.Namespace+"/"+p.Metadata.Name, p.scheduled(), containers)
 	if wait != nil {
 		wait.LocalVolumes = !slices.ContainsFunc(p.Spec.Volumes, wireVolume.isRemote)
 	}
 	return wait
+}
+
+// schedulingTakes is more than a pod waits for the scheduler if a node takes it. The times have whole seconds.
+const schedulingTakes = 3 * time.Second
+
+// scheduled is when the pod got its node.
+func (p *wirePod) scheduled() time.Time {
+	at := p.Metadata.CreationTimestamp
+	for _, c := range p.Status.Conditions {
+		if c.Type == corev1.PodScheduled && c.LastTransitionTime.After(at) {
+			at = c.LastTransitionTime
+		}
+	}
+	return at
 }
 
 // isRemote is true for all but the volumes that the kubelet makes by itself.

@@ -29,6 +29,8 @@ type Pod struct {
 	// Pinned says that the pod's specification allows only this node: it is a DaemonSet's, or names the
 	// node in its template's nodeName, its selector or its required affinity.
 	Pinned bool
+	// WaitedForNode says that no node took it at first.
+	WaitedForNode bool
 	// Priority is nil if none is set, which counts as 0 (RANK-10).
 	Priority *int32
 	// Static pods come from a file or URL that the kubelet reads; Mirror pods represent them at the

@@ -26,7 +26,7 @@ func TestACollectionGivesWay(t *testing.T) {
 		if w.run(0); w.state.Collecting() {
 			t.Error("the collection goes on")
 		}
-		if w.run(6 * time.Second); want == "" {
+		if w.run(16 * time.Second); want == "" {
 			w.did("image a")
 		} else {
 			w.did("image a", want)

@@ -98,7 +98,7 @@ func TestAHardEvictionDoesNotWaitForSoftOnes(t *testing.T) {
 		w.run(time.Second)
 	}
 	w.available, w.pods["greedy"], w.evictError = gib/2, 30*gib+3*gib/2, nil
-	if w.run(10 * time.Second); len(w.pods) > 0 || !w.evictions[len(w.evictions)-1].Hard {
+	if w.run(16 * time.Second); len(w.pods) > 0 || !w.evictions[len(w.evictions)-1].Hard {
 		t.Errorf("pods that stay: %v; evictions: %+v", w.pods, w.evictions)
 	}
 }

@@ -66,9 +66,17 @@ func TestAPodGoesOnlyWhileAPassWaitsIfOneCan(t *testing.T) {
 	k.did("pod writer")
 
 	k = afterFallocate(t, world{})
-	k.run(4 * time.Second)
+	k.run(14 * time.Second) // the kubelet may never see this shortage
 	k.did()
-	k.run(2 * time.Second)
+	k.run(3 * time.Second)
+	k.did("pod writer")
+
+	k = afterFallocate(t, world{})
+	for range 7 {
+		k.available -= 100 << 20
+		k.pods["writer"] += 100 << 20
+		k.run(time.Second)
+	}
 	k.did("pod writer")
 }
 

@@ -96,6 +96,8 @@ type pod struct {
 	// starting lasts until all images are present; retry is when the pull is tried again, backOff
 	// how long after the next failure.
 	starting bool
+	// waitedForNode says that it came while cleave reported DiskPressure, and had no other node.
+	waitedForNode bool
 	// arrived is the tick at which it came, and refused says that cleave has stopped a pull of it.
 	arrived int64
 	refused bool
@@ -315,6 +317,7 @@ func (n *node) admitPod(c scheduledPod) {
 		spec: c.spec, engine: spec, result: result, arrived: n.now, endsAt: -1, starting: true, backOff: ticks(10 * time.Second),
 		instances: make([]*instance, len(c.spec.Containers)), next: make([]int64, len(c.spec.Containers)), lives: make([]int, len(c.spec.Containers)),
 	}
+	p.waitedForNode = n.now < n.spare.pressureUntil
 	for _, v := range spec.Volumes {
 		b := &bag{on: n.nodefs()}
 		if v.Kind == engine.HostPath {
@@ -334,11 +337,10 @@ func (n *node) admitPod(c scheduledPod) {
 
 // sandbox says whether a pod has its sandbox. One that cleave holds waits on the node, and the kubelet asks again.
 func (n *node) sandbox(p *pod) bool {
-	c := n.cleave
-	p.sandboxed = p.sandboxed || c == nil || n.cleaveAway() || p.engine.Critical() || c.config.TurnedAway(c.state, p.engine.Owner, n.time()) == nil
+	p.sandboxed = p.sandboxed || !n.isHeld(p)
 	if !p.sandboxed {
 		if p.retry == 0 {
-			n.event(Event{By: c.name, What: PodHeld, Subject: p.engine.Name, Rule: "BreakStorms"})
+			n.event(Event{By: n.cleave.name, What: PodHeld, Subject: p.engine.Name, Rule: "BreakStorms"})
 		}
 		p.retry = n.now + ticks(10*time.Second)
 	}

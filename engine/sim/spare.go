@@ -25,6 +25,16 @@ func (n *node) goesElsewhere(spec engine.Pod) bool {
 	return n.kubelet.state.Reports(engine.DiskPressure) || n.now < n.spare.pressureUntil
 }
 
+// isHeld reports whether cleave keeps a pod from starting.
+func (n *node) isHeld(p *pod) bool {
+	c := n.cleave
+	if c == nil || n.cleaveAway() || p.engine.Critical() {
+		return false
+	}
+	hasNoOtherNode := p.engine.Pinned || p.waitedForNode
+	return hasNoOtherNode && c.config.TurnedAway(c.state, p.engine.Owner, n.time()) != nil
+}
+
 // notePressure adds those of the next ticks to the result in which the node reports DiskPressure.
 func (n *node) notePressure(many int64) {
 	if !n.kubelet.state.Reports(engine.DiskPressure) {

@@ -45,7 +45,7 @@ func (d *diverter) divert(ctx context.Context, e engine.Eviction, pod *kube.Pod,
 	}
 	lasts := controllerOf(pod).ReplacedWithin()
 	tainted, end := d.pressure.Announce(ctx, "a pod is evicted for "+string(e.Cause)+", and its replacement is kept away", limit)
-	if tainted && pod.ReplacedForFree() && !e.HoldReplacement {
+	if tainted && pod.ReplacedForFree() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.expected[pod.Owner] = replacement{time.Now().Add(lasts), pods}

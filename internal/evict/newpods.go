@@ -70,6 +70,11 @@ func barred(by engine.Config, state engine.State, view kube.View, pod admission.
 	if known == nil {
 		return nil
 	}
+	// The scheduler does not know of a hold, so a pod that another node might take is not held. A claim may be local.
+	hasNoOtherNode := known.Pinned || known.WaitedForNode || len(known.Claims) > 0
+	if !hasNoOtherNode {
+		return nil
+	}
 	return by.TurnedAway(state, known.Owner, now)
 }
 

@@ -19,7 +19,7 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	by := engine.Config{TransitionPeriod: 5 * time.Minute, Options: engine.Cleave()}
-	state := engine.State{Gone: []engine.Departure{{UID: "a", Owner: "Job shop/a", At: now}, {UID: "b", At: now}, {UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute), Repeats: 1, RetryAt: 1}}}
+	state := engine.State{Gone: []engine.Departure{{UID: "a", Owner: "Job shop/a", At: now}, {UID: "b", At: now}, {UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute), Hold: true}}}
 	priority := engine.SystemCritical
 	for _, tc := range []struct {
 		name string
@@ -28,16 +28,19 @@ func TestWhoIsTurnedAway(t *testing.T) {
 		seen, later time.Duration
 		want        bool
 	}{
-		{"the next of the same owner", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 0, true},
-		{"when the time is over", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 4 * time.Minute, false},
-		{"of another owner", kube.Pod{Owner: "ReplicaSet shop/db"}, 0, 0, false},
+		{"the next of the same owner", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web"}, 0, 0, true},
+		{"one that another node might take", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 0, false},
+		{"one that no other has taken", kube.Pod{Owner: "ReplicaSet shop/web", WaitedForNode: true}, 0, 0, true},
+		{"one whose claim may be local", kube.Pod{Owner: "ReplicaSet shop/web", Claims: map[kube.MountPoint]string{{}: "data"}}, 0, 0, true},
+		{"when the time is over", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web"}, 0, 4 * time.Minute, false},
+		{"of another owner", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/db"}, 0, 0, false},
 		{"without a controller", kube.Pod{}, 0, 0, false},
-		{"heard of long ago", kube.Pod{Owner: "ReplicaSet shop/web"}, cluster.PodsMaxAge + time.Second, 0, false},
-		{"tolerates a full disk", kube.Pod{Owner: "ReplicaSet shop/web", ToleratesDiskPressure: true}, 0, 0, true},
-		{"critical", kube.Pod{Owner: "ReplicaSet shop/web", Priority: &priority}, 0, 0, false},
-		{"static", kube.Pod{Owner: "ReplicaSet shop/web", Static: true}, 0, 0, false},
-		{"runs, and gets another sandbox", kube.Pod{Owner: "ReplicaSet shop/web", Phase: "Running"}, 0, 0, false},
-		{"on its way out", kube.Pod{Owner: "ReplicaSet shop/web", Terminating: true}, 0, 0, false},
+		{"heard of long ago", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web"}, cluster.PodsMaxAge + time.Second, 0, false},
+		{"tolerates a full disk", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web", ToleratesDiskPressure: true}, 0, 0, true},
+		{"critical", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web", Priority: &priority}, 0, 0, false},
+		{"static", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web", Static: true}, 0, 0, false},
+		{"runs, and gets another sandbox", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web", Phase: "Running"}, 0, 0, false},
+		{"on its way out", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web", Terminating: true}, 0, 0, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

@@ -117,17 +117,26 @@ func timeEviction(disk Disk, kubelet Kubelet) Verdict {
 		return inPass(kubelet)
 	}
 	if !kubelet.CanWait {
-		// Only time shows that the kubelet has seen the shortage.
-		if victim.NeedsPressure && disk.ShortFor < PassWithin {
-			return Verdict{Wait, PressureNeeded}
-		}
-		return Verdict{Evict, NoPassWaits}
+		return withoutPass(disk)
 	}
 	evictionHidesShortage := kubelet.Waiting && !kubelet.ReportsAfterEviction
 	if victim.NeedsPressure && evictionHidesShortage {
 		return Verdict{LeaveToKubelet, PressureNeeded}
 	}
 	return inPass(kubelet)
+}
+
+// withoutPass decides where no pass can wait. Only time then shows that the kubelet has seen the shortage.
+func withoutPass(disk Disk) Verdict {
+	seenByKubelet := disk.ShortFor >= PassWithin
+	switch {
+	case disk.Victim.NeedsPressure && !seenByKubelet:
+		return Verdict{Wait, PressureNeeded}
+	case disk.Victim.MayBeSpike && !seenByKubelet:
+		return Verdict{Wait, NextPass}
+	default:
+		return Verdict{Evict, NoPassWaits}
+	}
 }
 
 func inPass(kubelet Kubelet) Verdict {

@@ -56,9 +56,10 @@ func TestDecide(t *testing.T) {
 		"the shortage is seconds old": {changes{noVictim(Measuring)}, Verdict{Wait, Measuring}},
 		"the host has caused it":      {changes{noVictim(HostIsCause)}, Verdict{LeaveToKubelet, HostIsCause}},
 
-		"between two passes":      {changes{between}, Verdict{Wait, NextPass}},
-		"unless that is too late": {changes{between, urgent}, Verdict{Evict, Urgent}},
-		"or none can wait":        {changes{noProxy}, Verdict{Evict, NoPassWaits}},
+		"between two passes":       {changes{between}, Verdict{Wait, NextPass}},
+		"unless that is too late":  {changes{between, urgent}, Verdict{Evict, Urgent}},
+		"or none can wait":         {changes{noProxy}, Verdict{Evict, NoPassWaits}},
+		"unless it may be a spike": {changes{noProxy, func(f *Facts) { f.Disk.Victim.MayBeSpike = true }}, Verdict{Wait, NextPass}},
 
 		"it has returned":                {changes{returned, func(f *Facts) { f.Kubelet.ReportsAfterEviction = true }}, Verdict{Evict, PassWaits}},
 		"and the kubelet would not tell": {changes{returned}, Verdict{LeaveToKubelet, PressureNeeded}},
