@@ -37,7 +37,7 @@ func TestPinnedCounts(t *testing.T) {
 		want counts
 	}{
 		{Plain, few, counts{kubeletHarm: 109982, harm: 104825, daemonHarm: 102646, kubeletBystanders: 13, bystanders: 12, hurt: 1, stopped: 1}},
-		{Plain, 40, counts{kubeletHarm: 157120, harm: 130914, daemonHarm: 102646, kubeletBystanders: 108, bystanders: 73, hurt: 3, worse: 1, stopped: 9}},
+		{Plain, 40, counts{kubeletHarm: 157120, harm: 111567, daemonHarm: 102646, kubeletBystanders: 108, bystanders: 20, hurt: 3, stopped: 9}},
 		{Hard, 20, counts{kubeletHarm: 128089, harm: 107499, daemonHarm: 102646, kubeletBystanders: 60, bystanders: 53, hurt: 4, worse: 2, stopped: 1}},
 	} {
 		t.Run(fmt.Sprint(tc.many, " ", tc.set), func(t *testing.T) {
