@@ -23,6 +23,8 @@ import (
 const (
 	// A pool has poolNodes, each poolRoomBytes above the kubelet's threshold, and no spare node.
 	poolNodes, poolRoomBytes = 3, 500 << 20
+	// poolLayerTime makes a registry that sends about 1 MiB a second for each of three layers.
+	poolLayerTime = 3 * time.Second
 	// smallEvery is how often another team starts a small pod.
 	smallEvery = 11 * time.Second
 	// A small pod has waited if it took longer than scheduledWithin to get a node.
@@ -48,7 +50,7 @@ func poolCases() []poolCase {
 }
 
 func (c poolCase) workload() random.Workload {
-	return random.Workload{Name: "cause", ImageMiB: c.imageMiB, SlowRegistry: true}
+	return random.Workload{Name: "cause", ImageMiB: c.imageMiB}
 }
 
 // A poolResult is what the other team and the operator have seen.
@@ -87,6 +89,7 @@ func TestPools(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			if c.imageMiB > 0 {
 				must(t, s.pushOwnImage(t.Context(), c.workload()))
+				must(t, s.Registry.Slow(ownImage(c.workload()), poolLayerTime))
 			}
 			sides := []side{cleaveSide, plainSide}
 			results, errs := make([]poolResult, len(sides)), make([]error, len(sides))
