@@ -103,8 +103,8 @@ func (s *selection) ownerLostPod(pod *Pod) bool {
 	return pod.Owner != "" && slices.ContainsFunc(s.state.Gone, func(d Departure) bool { return d.UID != pod.UID && d.Owner == pod.Owner })
 }
 
-// holdsReplacement is [Eviction.HoldReplacement]: the replacement is likely to fill the disk again while the kubelet would
-// have kept it away. In mode crio a pinned one is held as the kubelet would have refused it.
+// holdsReplacement is [Eviction.HoldReplacement]: the replacement is likely to fill the disk again within the transition
+// period. In mode crio a pinned one is held as the kubelet would have refused it.
 func (s *selection) holdsReplacement(cause Grower, victim Ranked) bool {
 	pod := victim.pod
 	if pod.Owner == "" {

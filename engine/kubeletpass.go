@@ -58,14 +58,18 @@ func (c Config) firstRanked(d Decision, s State, in Input, stats podStats, seen 
 			d.NoVictim = cmp.Or(d.NoVictim, string(policy.NoCause))
 			continue
 		}
-		if bar := c.barred(s, r.pod, in.Now); bar != nil && d.Victim == nil {
+		bar := c.barred(s, r.pod, in.Now)
+		if bar != nil && d.Victim != nil {
+			continue
+		}
+		if bar != nil {
 			d.Barred = append(d.Barred, *bar)
-			if d.NoVictim = string(policy.EvictionLimit); low && !bar.Node {
+			d.NoVictim = string(policy.EvictionLimit)
+			nextMayGo := low && !bar.Node
+			if nextMayGo {
 				continue
 			}
 			return d
-		} else if bar != nil {
-			continue
 		}
 		e := c.evict(r.pod, t, stats[r.UID], seen[t.Signal])
 		if d.Victim == nil {

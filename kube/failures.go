@@ -51,6 +51,15 @@ func (p *wirePod) wait() *podstart.Wait {
 // schedulingTakes is more than a pod waits for the scheduler if a node takes it. The times have whole seconds.
 const schedulingTakes = 3 * time.Second
 
+// waitedForNodeSince is [Pod.WaitedForNodeSince].
+func (p *wirePod) waitedForNodeSince() time.Time {
+	created := p.Metadata.CreationTimestamp
+	if p.scheduled().Sub(created) < schedulingTakes {
+		return time.Time{}
+	}
+	return created
+}
+
 // scheduled is when the pod got its node.
 func (p *wirePod) scheduled() time.Time {
 	at := p.Metadata.CreationTimestamp

@@ -1,6 +1,8 @@
 package kube
 
 import (
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -29,8 +31,8 @@ type Pod struct {
 	// Pinned says that the pod's specification allows only this node: it is a DaemonSet's, or names the
 	// node in its template's nodeName, its selector or its required affinity.
 	Pinned bool
-	// WaitedForNode says that no node took it at first.
-	WaitedForNode bool
+	// WaitedForNodeSince is when it was created, if no node took it at first; else zero.
+	WaitedForNodeSince time.Time
 	// Priority is nil if none is set, which counts as 0 (RANK-10).
 	Priority *int32
 	// Static pods come from a file or URL that the kubelet reads; Mirror pods represent them at the

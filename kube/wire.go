@@ -344,8 +344,8 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	out := &Pod{
 		UID: m.UID, APIUID: m.UID, Namespace: m.Namespace, Name: m.Name,
 		Owner: m.owner(), Controllers: m.controllers(), RestartPolicy: p.Spec.restartPolicy(), Pinned: p.pinned(),
-		WaitedForNode: p.scheduled().Sub(m.CreationTimestamp) >= schedulingTakes,
-		Marked:        p.Status.disruption().Reason == DisruptionReason, Priority: p.Spec.Priority, GraceSeconds: p.Spec.Grace,
+		WaitedForNodeSince: p.waitedForNodeSince(),
+		Marked:             p.Status.disruption().Reason == DisruptionReason, Priority: p.Spec.Priority, GraceSeconds: p.Spec.Grace,
 		QoS: p.Status.QoS, Phase: p.Status.Phase, Started: p.Status.started(), Evicted: p.Status.evicted(), OverLimit: p.Status.overLimit(), Terminating: m.DeletionTimestamp != nil,
 		ToleratesDiskPressure: slices.ContainsFunc(p.Spec.Tolerations, wireToleration.diskPressure),
 	}

@@ -21,17 +21,17 @@ func (c *controller) withoutGarbage() policy.Verdict {
 // facts are those of the pass in progress. A paused controller still plans and reports, so they leave out the pause.
 func (c *controller) facts() policy.Facts {
 	d := c.pass.record.Decision
+	noVictim := policy.Reason(d.NoVictim)
+	spaceIsAwaited := d.AwaitedBytes > 0 || noVictim == policy.Releasing
+	evictionFrees := slices.ContainsFunc(c.evictions.leaving, Leaving.freesInTime)
 	disk := policy.Disk{
 		Level:      levelOf(d),
 		ShortFor:   c.metFor(d.Threshold),
 		Garbage:    c.pass.garbage,
 		Evicting:   len(c.evictions.leaving) > 0,
-		Releasing:  d.AwaitedBytes > 0 || slices.ContainsFunc(c.evictions.leaving, Leaving.freesInTime),
+		Releasing:  spaceIsAwaited || evictionFrees,
 		Unmeasured: c.pass.incomplete != "",
-		NoVictim:   policy.Reason(d.NoVictim),
-	}
-	if disk.NoVictim == policy.Releasing {
-		disk.Releasing = true
+		NoVictim:   noVictim,
 	}
 	if d.Victim != nil {
 		disk.Victim = &policy.Victim{Urgent: !d.Victim.InPass, NeedsPressure: d.Victim.WithPressure, MayBeSpike: d.Victim.Deferred}

@@ -60,7 +60,8 @@ func NewMover(cfg config.Config, loop *Loop, pods *PodEvictor) *Mover {
 	return &Mover{
 		pods: pods.kubernetes.Pods, mayAct: loop.MayAct, pressure: pods.diverter.pressure, slipped: pods.diverter.slipped, stopped: make(chan pullroom.Refusal, 64),
 		pinned: func(uid string) bool {
-			return !slices.ContainsFunc(loop.Node.Observe().Input.Pods, func(p engine.Pod) bool { return p.UID == uid && !p.Pinned })
+			pod, ok := loop.observedPod(uid)
+			return !ok || pod.Pinned
 		},
 		sendBack: func(ctx context.Context, pod *kube.Pod, why string) bool { return pods.sendBack(ctx, loop, pod, why) },
 	}

@@ -2,10 +2,12 @@ package evict
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
+	"github.com/cleave-cri/cleave/internal/policy"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
@@ -26,7 +28,8 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	}
 	view := viewWith(pod, a.pods.kubernetes.Pods)
 	s, now := a.loop.Status(), time.Now()
-	bar := barred(s.Config, s.Engine, view, pod, now)
+	observed, _ := a.loop.observedPod(pod.UID)
+	bar := barred(s.Config, s.Engine, view, pod, observed.Pinned, now)
 	if bar == nil {
 		return ""
 	}
@@ -63,19 +66,40 @@ func viewWith(pod admission.Pod, current func() kube.View) kube.View {
 	}
 }
 
-// barred finds the time before which a pod may not start; nil if it may, also if that is
-// uncertain.
-func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) *engine.Bar {
+// barred finds the time before which a pod may not start; nil if it may, also if that is uncertain. hasNoOtherNode says
+// that more than its specification ties the pod to this node, such as a local volume.
+func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, hasNoOtherNode bool, now time.Time) *engine.Bar {
 	known := pending(view, pod, now)
 	if known == nil {
 		return nil
 	}
-	// The scheduler does not know of a hold, so a pod that another node might take is not held. A claim may be local.
-	hasNoOtherNode := known.Pinned || known.WaitedForNode || len(known.Claims) > 0
-	if !hasNoOtherNode {
+	hold := by.TurnedAway(state, known.Owner, now)
+	if hold == nil {
 		return nil
 	}
-	return by.TurnedAway(state, known.Owner, now)
+	// The scheduler does not know of a hold, so a pod that another node might take is not held.
+	evictedAt := hold.Until.Add(-min(by.TransitionPeriod, time.Hour))
+	if hasNoOtherNode || known.Pinned || foundNoOtherNode(known, evictedAt) {
+		return hold
+	}
+	return nil
+}
+
+// foundNoOtherNode reports whether a pod waited for a node while this one reported pressure for an eviction. A pod
+// that was created later has waited for another reason, such as a busy scheduler.
+func foundNoOtherNode(pod *kube.Pod, evictedAt time.Time) bool {
+	since := pod.WaitedForNodeSince
+	return !since.IsZero() && since.Sub(evictedAt) < policy.BriefPressureEndsWithin
+}
+
+// observedPod returns a pod as the controller sees it.
+func (l *Loop) observedPod(uid string) (_ engine.Pod, ok bool) {
+	pods := l.Node.Observe().Input.Pods
+	i := slices.IndexFunc(pods, func(p engine.Pod) bool { return p.UID == uid })
+	if i < 0 {
+		return engine.Pod{}, false
+	}
+	return pods[i], true
 }
 
 // pending returns a pod that may be kept from starting; nil if it may not, also if that is uncertain. A toleration does

@@ -30,8 +30,10 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	}{
 		{"the next of the same owner", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web"}, 0, 0, true},
 		{"one that another node might take", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 0, false},
-		{"one that no other has taken", kube.Pod{Owner: "ReplicaSet shop/web", WaitedForNode: true}, 0, 0, true},
-		{"one whose claim may be local", kube.Pod{Owner: "ReplicaSet shop/web", Claims: map[kube.MountPoint]string{{}: "data"}}, 0, 0, true},
+		{"one that no other has taken", kube.Pod{Owner: "ReplicaSet shop/web", WaitedForNodeSince: now.Add(-time.Minute)}, 0, 0, true},
+		{"a later one, for which the scheduler was slow", kube.Pod{Owner: "ReplicaSet shop/web", WaitedForNodeSince: now.Add(-5 * time.Second)}, 0, 0, false},
+		{"one whose volume is local", kube.Pod{Owner: "ReplicaSet shop/web", Claims: map[kube.MountPoint]string{{}: "local"}}, 0, 0, true},
+		{"one whose volume is not", kube.Pod{Owner: "ReplicaSet shop/web", Claims: map[kube.MountPoint]string{{}: "cloud"}}, 0, 0, false},
 		{"when the time is over", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web"}, 0, 4 * time.Minute, false},
 		{"of another owner", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/db"}, 0, 0, false},
 		{"without a controller", kube.Pod{}, 0, 0, false},
@@ -51,10 +53,11 @@ func TestWhoIsTurnedAway(t *testing.T) {
 			}
 			at := now.Add(tc.later)
 			view := kube.Merge(kube.Snapshot{Source: "test", AsOf: at.Add(-tc.seen), Pods: []*kube.Pod{&pod}})
-			if bar := barred(by, state, view, admission.Pod{UID: "1", Namespace: "shop", Name: "web-2"}, at); (bar != nil) != tc.want {
+			hasLocalVolume := pod.Claims[kube.MountPoint{}] == "local"
+			if bar := barred(by, state, view, admission.Pod{UID: "1", Namespace: "shop", Name: "web-2"}, hasLocalVolume, at); (bar != nil) != tc.want {
 				t.Errorf("barred by %+v", bar)
 			}
-			if bar := barred(by, state, view, admission.Pod{UID: "9", Namespace: "shop", Name: "other"}, at); bar != nil {
+			if bar := barred(by, state, view, admission.Pod{UID: "9", Namespace: "shop", Name: "other"}, true, at); bar != nil {
 				t.Errorf("one that is not known is barred by %+v", bar)
 			}
 		})

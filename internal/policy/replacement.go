@@ -29,6 +29,10 @@ func (c Controller) ReplacedWithin() time.Duration {
 	}
 }
 
+// BriefPressureEndsWithin is the longest that DiskPressure for an eviction lasts: the pod's end, [Controller.ReplacedWithin],
+// and the kubelet's next status.
+const BriefPressureEndsWithin = 35 * time.Second
+
 // MovesCountFor is how long a move counts towards the limit of its image.
 const MovesCountFor = 5 * time.Minute
 

@@ -48,15 +48,12 @@ type Announcer struct {
 	mu sync.Mutex
 	// open are the announcements that have not ended; guarded by mu.
 	open []announcement
-	// serial numbers them; guarded by mu.
-	serial int
 }
 
 type announcement struct {
-	number int
-	why    string
-	until  time.Time
-	// tainted gets true once the node has the taint, and false if the right is missing.
+	why   string
+	until time.Time
+	// tainted gets true once the node has the taint, and false if the right is missing. It also identifies the announcement.
 	tainted chan bool
 }
 
@@ -80,7 +77,7 @@ func (a *Announcer) Announce(ctx context.Context, why string, limit time.Duratio
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		for i := range a.open {
-			if a.open[i].number == this.number {
+			if a.open[i].tainted == this.tainted {
 				a.open[i].until = time.Now().Add(after)
 			}
 		}
@@ -101,8 +98,7 @@ func (a *Announcer) begin(why string) announcement {
 	a.current() // nothing else forgets old ones while no API server is known
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.serial++
-	this := announcement{number: a.serial, why: why, until: time.Now().Add(longestAnnouncement), tainted: make(chan bool, 1)}
+	this := announcement{why: why, until: time.Now().Add(longestAnnouncement), tainted: make(chan bool, 1)}
 	a.open = append(a.open, this)
 	wait.Wake(a.news)
 	return this
