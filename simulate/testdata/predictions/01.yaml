@@ -1,31 +1,43 @@
 version: 1
-title: A report job runs on a node that has seen many releases
-lasts: 20m
-spareNode: true
+title: Two month-end jobs overlap on a single office server
+lasts: 25m
 filesystems:
-  disk: {size: 200Gi, used: 70Gi, inodes: 13107200}
+  disk: {size: 160Gi, used: 42Gi, inodes: 10485760}
 images:
-  web: {layers: {web: 2Gi}}
-  report: {layers: {report: 2Gi}}
-  web-v1: {layers: {web-v1: 24Gi}, unusedFor: 240h}
-  web-v2: {layers: {web-v2: 22Gi}, unusedFor: 72h}
-  web-v3: {layers: {web-v3: 20Gi}, unusedFor: 5h}
+  erp: {layers: {erp: 3Gi}}
+  billing: {layers: {billing: 2Gi}}
+  erp-2023: {layers: {erp-2023: 34Gi}, unusedFor: 700h}
+  erp-2024: {layers: {erp-2024: 26Gi}, unusedFor: 160h}
+  office: {layers: {office: 12Gi}, unusedFor: 9h}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  erp:
+    namespace: office
+    owner: ReplicaSet office/erp
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: erp
+        request: 4Gi
         writes:
-        - {to: layer, atOnce: 1Gi}
-  report:
-    namespace: finance
-    owner: Job finance/report
+        - {to: layer, atOnce: 2Gi}
+  invoices:
+    namespace: office
+    owner: Job office/invoices
+    anewAfter: 10s
+    volumes:
+      data: {}
+    containers:
+      main:
+        image: billing
+        writes:
+        - {to: volume data, from: 3m, bytesPerSecond: 30Mi, atMost: 16Gi}
+  payroll:
+    namespace: office
+    owner: Job office/payroll
     anewAfter: 10s
     containers:
       main:
-        image: report
+        image: billing
+        request: 20Gi
         writes:
-        - {to: layer, from: 3m, bytesPerSecond: 70Mi, atMost: 44Gi}
+        - {to: layer, from: 6m, bytesPerSecond: 25Mi, atMost: 12Gi}

@@ -1,40 +1,45 @@
 version: 1
-title: An API server writes debug dumps without end
+title: A crawler saves every page on the only node of a cluster
 lasts: 25m
-spareNode: true
 filesystems:
-  disk: {size: 100Gi, used: 40Gi, inodes: 6553600}
+  disk: {size: 120Gi, used: 52Gi, inodes: 7864320}
 images:
-  web: {layers: {web: 2Gi}}
-  api: {layers: {api: 2Gi}}
-  api-v7: {layers: {api-v7: 4Gi}, unusedFor: 96h}
-  migrate: {layers: {migrate: 3Gi}, unusedFor: 8h}
+  crawler: {layers: {crawler: 2Gi}}
+  portal: {layers: {portal: 2Gi}}
+  mysql: {layers: {mysql: 1Gi}}
+  chromium: {layers: {chromium: 3Gi}, unusedFor: 70h}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  crawler:
+    namespace: search
+    owner: ReplicaSet search/crawler
     anewAfter: 1s
+    volumes:
+      data: {}
     containers:
       main:
-        image: web
-        writes:
-        - {to: layer, atOnce: 2Gi}
-  api:
-    namespace: shop
-    owner: ReplicaSet shop/api
-    anewAfter: 1s
-    containers:
-      main:
-        image: api
-        writes:
-        - {to: layer, from: 3m, bytesPerSecond: 60Mi}
-  worker:
-    namespace: shop
-    owner: ReplicaSet shop/worker
-    anewAfter: 1s
-    containers:
-      main:
-        image: api
+        image: crawler
         request: 2Gi
         writes:
-        - {to: layer, atOnce: 1Gi}
+        - {to: volume data, from: 3m, bytesPerSecond: 55Mi}
+  portal:
+    namespace: site
+    owner: ReplicaSet site/portal
+    anewAfter: 1s
+    containers:
+      main:
+        image: portal
+        writes:
+        - {to: layer, atOnce: 3Gi}
+  mysql:
+    namespace: site
+    owner: StatefulSet site/mysql
+    anewAfter: 1s
+    priority: 1000
+    volumes:
+      data: {}
+    containers:
+      main:
+        image: mysql
+        request: 15Gi
+        writes:
+        - {to: volume data, atOnce: 9Gi}

@@ -1,46 +1,43 @@
 version: 1
-title: A build fills its workspace next to a database
+title: A fast tile renderer and a slow audit trail share a disk
 lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 200Gi, used: 70Gi, inodes: 13107200}
+  disk: {size: 240Gi, used: 110Gi, inodes: 15728640}
 images:
-  pg: {layers: {pg: 2Gi}}
-  builder: {layers: {builder: 4Gi}}
-  web: {layers: {web: 2Gi}}
-  builder-old: {layers: {builder-old: 5Gi}, unusedFor: 48h}
+  tiles: {layers: {tiles: 3Gi}}
+  audit: {layers: {audit: 1Gi}}
+  gateway: {layers: {gateway: 1Gi}}
+  tiles-v2: {layers: {tiles-v2: 4Gi}, unusedFor: 110h}
 pods:
-  pg:
-    namespace: db
-    owner: StatefulSet db/pg
+  tiles:
+    namespace: maps
+    owner: ReplicaSet maps/tiles
     anewAfter: 1s
-    priority: 1000
+    containers:
+      main:
+        image: tiles
+        request: 5Gi
+        writes:
+        - {to: layer, from: 4m, bytesPerSecond: 130Mi}
+  audit:
+    namespace: security
+    owner: StatefulSet security/audit
+    anewAfter: 1s
     volumes:
       data: {}
     containers:
       main:
-        image: pg
-        request: 40Gi
+        image: audit
         writes:
-        - {to: volume data, atOnce: 30Gi}
-  build:
-    namespace: ci
-    owner: Job ci/build
-    anewAfter: 10s
-    volumes:
-      data: {}
-    containers:
-      main:
-        image: builder
-        request: 10Gi
-        writes:
-        - {to: volume data, from: 4m, bytesPerSecond: 110Mi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+        - {to: volume data, atOnce: 10Gi}
+        - {to: volume data, from: 2m, bytesPerSecond: 4Mi}
+  gateway:
+    namespace: edge
+    owner: ReplicaSet edge/gateway
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: gateway
         writes:
         - {to: layer, atOnce: 1Gi}

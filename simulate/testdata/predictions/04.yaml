@@ -1,41 +1,46 @@
 version: 1
-title: An uploader spools to a directory of the host
-lasts: 25m
+title: Two stream processors of different priority keep their state locally
+lasts: 30m
 spareNode: true
 filesystems:
-  disk: {size: 100Gi, used: 45Gi, inodes: 6553600}
+  disk: {size: 300Gi, used: 120Gi, inodes: 19660800}
 images:
-  web: {layers: {web: 2Gi}}
-  uploader: {layers: {uploader: 1Gi}}
-  redis: {layers: {redis: 1Gi}}
+  flink: {layers: {flink: 3Gi}}
+  grafana: {layers: {grafana: 1Gi}}
 pods:
-  uploader:
-    namespace: media
-    owner: ReplicaSet media/uploader
+  fraud:
+    namespace: risk
+    owner: StatefulSet risk/fraud
     anewAfter: 1s
+    priority: 50000
     volumes:
-      data: {kind: hostPath}
+      data: {}
     containers:
       main:
-        image: uploader
+        image: flink
+        request: 20Gi
         writes:
-        - {to: volume data, from: 3m, bytesPerSecond: 50Mi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+        - {to: volume data, from: 3m, bytesPerSecond: 100Mi, atMost: 80Gi}
+  clicks:
+    namespace: analytics
+    owner: StatefulSet analytics/clicks
+    anewAfter: 1s
+    priority: 100
+    volumes:
+      data: {}
+    containers:
+      main:
+        image: flink
+        request: 20Gi
+        writes:
+        - {to: volume data, from: 3m, bytesPerSecond: 80Mi}
+  grafana:
+    namespace: monitoring
+    owner: ReplicaSet monitoring/grafana
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: grafana
+        request: 3Gi
         writes:
-        - {to: layer, atOnce: 3Gi}
-  redis:
-    namespace: db
-    owner: StatefulSet db/redis
-    anewAfter: 1s
-    containers:
-      main:
-        image: redis
-        request: 5Gi
-        writes:
-        - {to: layer, atOnce: 2Gi}
+        - {to: layer, atOnce: 1Gi}

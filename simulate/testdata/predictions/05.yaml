@@ -1,56 +1,44 @@
 version: 1
-title: An important ingester grows among pods of lower priority
+title: The journal of an edge host grows after a driver fault
 lasts: 25m
-spareNode: true
 filesystems:
-  disk: {size: 200Gi, used: 80Gi, inodes: 13107200}
+  disk: {size: 80Gi, used: 40Gi, inodes: 5242880}
 images:
-  ingest: {layers: {ingest: 2Gi}}
-  web: {layers: {web: 2Gi}}
-  batch: {layers: {batch: 2Gi}}
+  mqtt: {layers: {mqtt: 1Gi}}
+  scada: {layers: {scada: 2Gi}}
+  exporter: {layers: {exporter: 1Gi}}
+  scada-prev: {layers: {scada-prev: 2Gi}, unusedFor: 220h}
 pods:
-  ingest:
-    namespace: data
-    owner: StatefulSet data/ingest
+  mqtt:
+    namespace: plant
+    owner: StatefulSet plant/mqtt
     anewAfter: 1s
-    priority: 100000
+    priority: 1000
     volumes:
       data: {}
     containers:
       main:
-        image: ingest
-        request: 10Gi
+        image: mqtt
+        request: 4Gi
         writes:
-        - {to: volume data, from: 3m, bytesPerSecond: 110Mi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+        - {to: volume data, atOnce: 2Gi}
+  scada:
+    namespace: plant
+    owner: ReplicaSet plant/scada
     anewAfter: 1s
-    priority: 1000
     containers:
       main:
-        image: web
-        request: 5Gi
+        image: scada
         writes:
         - {to: layer, atOnce: 2Gi}
-  thumbnails:
-    namespace: media
-    owner: ReplicaSet media/thumbnails
+  exporter:
+    namespace: infra
+    owner: DaemonSet infra/exporter
     anewAfter: 1s
-    priority: 0
     containers:
       main:
-        image: batch
-        writes:
-        - {to: layer, atOnce: 4Gi}
-  backfill:
-    namespace: data
-    owner: Job data/backfill
-    anewAfter: 10s
-    priority: -10
-    containers:
-      main:
-        image: batch
-        request: 1Gi
-        writes:
-        - {to: layer, atOnce: 6Gi}
+        image: exporter
+host:
+  journald:
+    on: disk
+    writes: {from: 4m, bytesPerSecond: 35Mi, atMost: 26Gi}

@@ -1,37 +1,37 @@
 version: 1
-title: An idle notebook holds old data while a service slowly grows
-lasts: 30m
+title: An administrator copies an archive onto a node with several old toolchains
+lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 200Gi, used: 50Gi, inodes: 13107200}
+  disk: {size: 320Gi, used: 95Gi, inodes: 20971520}
 images:
-  jupyter: {layers: {jupyter: 4Gi}}
-  web: {layers: {web: 2Gi}}
-  search: {layers: {search: 2Gi}}
+  runner: {layers: {runner: 4Gi}}
+  proxy: {layers: {proxy: 1Gi}}
+  cuda: {layers: {cuda: 60Gi}, unusedFor: 420h}
+  rocm: {layers: {rocm: 48Gi}, unusedFor: 130h}
+  llvm: {layers: {llvm: 22Gi}, unusedFor: 14h}
 pods:
-  notebook:
+  runner:
+    namespace: ci
+    owner: ReplicaSet ci/runner
+    anewAfter: 1s
     volumes:
       data: {}
     containers:
       main:
-        image: jupyter
+        image: runner
         writes:
-        - {to: volume data, atOnce: 95Gi}
-  search:
-    namespace: shop
-    owner: ReplicaSet shop/search
+        - {to: volume data, atOnce: 14Gi}
+  proxy:
+    namespace: edge
+    owner: DaemonSet edge/proxy
     anewAfter: 1s
     containers:
       main:
-        image: search
-        writes:
-        - {to: layer, from: 3m, bytesPerSecond: 25Mi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
-    anewAfter: 1s
-    containers:
-      main:
-        image: web
+        image: proxy
         writes:
         - {to: layer, atOnce: 1Gi}
+host:
+  rsync:
+    on: disk
+    writes: {from: 3m, bytesPerSecond: 80Mi, atMost: 52Gi}

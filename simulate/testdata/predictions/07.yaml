@@ -1,30 +1,46 @@
 version: 1
-title: An export writes a large temporary file and ends
-lasts: 15m
+title: A camera recorder keeps footage in a directory of the host
+lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 100Gi, used: 55Gi, inodes: 6553600}
+  disk: {size: 250Gi, used: 105Gi, inodes: 16384000}
 images:
-  web: {layers: {web: 2Gi}}
-  export: {layers: {export: 2Gi}}
-  export-old: {layers: {export-old: 2Gi}, unusedFor: 30h}
+  recorder: {layers: {recorder: 2Gi}}
+  detector: {layers: {detector: 5Gi}}
+  console: {layers: {console: 1Gi}}
+  detector-v1: {layers: {detector-v1: 8Gi}, unusedFor: 300h}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  recorder:
+    namespace: video
+    owner: DaemonSet video/recorder
+    anewAfter: 1s
+    priority: 1000
+    volumes:
+      data: {kind: hostPath}
+    containers:
+      main:
+        image: recorder
+        writes:
+        - {to: volume data, from: 3m, bytesPerSecond: 110Mi, atMost: 92Gi}
+  detector:
+    namespace: video
+    owner: ReplicaSet video/detector
+    anewAfter: 1s
+    volumes:
+      data: {}
+    containers:
+      main:
+        image: detector
+        request: 4Gi
+        writes:
+        - {to: volume data, atOnce: 12Gi}
+  console:
+    namespace: video
+    owner: ReplicaSet video/console
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: console
+        request: 3Gi
         writes:
-        - {to: layer, atOnce: 2Gi}
-  export:
-    namespace: finance
-    owner: Job finance/export
-    anewAfter: 10s
-    containers:
-      main:
-        image: export
-        exitsAfter: 7m
-        writes:
-        - {to: layer, from: 4m, bytesPerSecond: 200Mi, atMost: 32Gi}
+        - {to: layer, atOnce: 1Gi}

@@ -1,48 +1,34 @@
 version: 1
-title: A backup on the host writes to the disk of the node
+title: A package mirror syncs to a hostPath beside a release build
 lasts: 25m
-spareNode: true
 filesystems:
-  disk: {size: 250Gi, used: 100Gi, inodes: 16384000}
+  disk: {size: 200Gi, used: 48Gi, inodes: 13107200}
 images:
-  web: {layers: {web: 2Gi}}
-  pg: {layers: {pg: 2Gi}}
-  logs: {layers: {logs: 1Gi}}
-  web-v4: {layers: {web-v4: 6Gi}, unusedFor: 120h}
-  debug-tools: {layers: {debug-tools: 4Gi}, unusedFor: 12h}
+  mirror: {layers: {mirror: 1Gi}}
+  gradle: {layers: {gradle: 3Gi}}
+  sdk-33: {layers: {sdk-33: 40Gi}, unusedFor: 380h}
+  sdk-34: {layers: {sdk-34: 36Gi}, unusedFor: 45h}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  mirror:
+    namespace: infra
+    owner: StatefulSet infra/mirror
     anewAfter: 1s
+    volumes:
+      data: {kind: hostPath}
     containers:
       main:
-        image: web
+        image: mirror
         writes:
-        - {to: layer, atOnce: 2Gi}
-  pg:
-    namespace: db
-    owner: StatefulSet db/pg
-    anewAfter: 1s
-    priority: 1000
+        - {to: volume data, from: 3m, bytesPerSecond: 55Mi, atMost: 42Gi}
+  release:
+    namespace: ci
+    owner: Job ci/release
+    anewAfter: 10s
     volumes:
       data: {}
     containers:
       main:
-        image: pg
+        image: gradle
         request: 20Gi
         writes:
-        - {to: volume data, atOnce: 12Gi}
-  logs:
-    namespace: infra
-    owner: DaemonSet infra/logs
-    anewAfter: 1s
-    containers:
-      main:
-        image: logs
-        writes:
-        - {to: layer, atOnce: 1Gi}
-host:
-  backup:
-    on: disk
-    writes: {from: 4m, bytesPerSecond: 140Mi, atMost: 112Gi}
+        - {to: volume data, from: 7m, bytesPerSecond: 30Mi, atMost: 12Gi}

@@ -1,40 +1,41 @@
 version: 1
-title: A transcoder writes first and an indexer later
+title: A security agent on every node records packet captures
 lasts: 30m
-spareNode: true
 filesystems:
-  disk: {size: 200Gi, used: 80Gi, inodes: 13107200}
+  disk: {size: 140Gi, used: 62Gi, inodes: 9175040}
 images:
-  web: {layers: {web: 2Gi}}
-  ffmpeg: {layers: {ffmpeg: 2Gi}}
-  indexer: {layers: {indexer: 2Gi}}
+  sensor: {layers: {sensor: 2Gi}}
+  cni: {layers: {cni: 1Gi}}
+  checkout: {layers: {checkout: 2Gi}}
+  sensor-prev: {layers: {sensor-prev: 3Gi}, unusedFor: 60h}
 pods:
-  transcode:
-    namespace: media
-    owner: Job media/transcode
-    anewAfter: 10s
-    volumes:
-      data: {}
-    containers:
-      main:
-        image: ffmpeg
-        writes:
-        - {to: volume data, from: 3m, bytesPerSecond: 130Mi, until: 12m, atMost: 60Gi}
-  indexer:
-    namespace: search
-    owner: ReplicaSet search/indexer
+  sensor:
+    namespace: security
+    owner: DaemonSet security/sensor
     anewAfter: 1s
     containers:
       main:
-        image: indexer
+        image: sensor
+        request: 2Gi
         writes:
-        - {to: layer, from: 15m, bytesPerSecond: 90Mi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+        - {to: layer, from: 5m, bytesPerSecond: 65Mi}
+  cni:
+    namespace: kube-system
+    owner: DaemonSet kube-system/cni
     anewAfter: 1s
+    priority: 2000001000
     containers:
       main:
-        image: web
+        image: cni
         writes:
         - {to: layer, atOnce: 1Gi}
+  checkout:
+    namespace: shop
+    owner: ReplicaSet shop/checkout
+    anewAfter: 1s
+    priority: 1000
+    containers:
+      main:
+        image: checkout
+        writes:
+        - {to: layer, atOnce: 5Gi}

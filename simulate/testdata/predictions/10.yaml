@@ -1,44 +1,47 @@
 version: 1
-title: A log shipper buffers while its backend is down
-lasts: 30m
+title: A critical storage agent fills its cache among ordinary pods
+lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 100Gi, used: 45Gi, inodes: 6553600}
+  disk: {size: 200Gi, used: 70Gi, inodes: 13107200}
 images:
-  web: {layers: {web: 2Gi}}
-  logs: {layers: {logs: 1Gi}}
-  api: {layers: {api: 2Gi}}
-  logs-old: {layers: {logs-old: 2Gi}, unusedFor: 200h}
+  csi: {layers: {csi: 1Gi}}
+  wiki: {layers: {wiki: 2Gi}}
+  preview: {layers: {preview: 2Gi}}
 pods:
-  logs:
-    namespace: infra
-    owner: DaemonSet infra/logs
+  csi:
+    namespace: kube-system
+    owner: DaemonSet kube-system/csi
     anewAfter: 1s
-    priority: 10000
+    priority: 2000001000
     volumes:
       data: {}
     containers:
       main:
-        image: logs
-        request: 1Gi
+        image: csi
+        request: 2Gi
         writes:
-        - {to: volume data, from: 3m, bytesPerSecond: 60Mi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+        - {to: volume data, from: 3m, bytesPerSecond: 90Mi, atMost: 66Gi}
+  wiki:
+    namespace: docs
+    owner: ReplicaSet docs/wiki
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: wiki
+        request: 6Gi
         writes:
         - {to: layer, atOnce: 3Gi}
-  api:
-    namespace: shop
-    owner: ReplicaSet shop/api
+  preview:
+    namespace: docs
+    owner: ReplicaSet docs/preview
     anewAfter: 1s
+    priority: -100
+    volumes:
+      data: {}
     containers:
       main:
-        image: api
-        request: 4Gi
+        image: preview
+        request: 2Gi
         writes:
-        - {to: layer, atOnce: 2Gi}
+        - {to: volume data, atOnce: 38Gi}

@@ -1,38 +1,47 @@
 version: 1
-title: A model server with a large image arrives on a node with older images
-lasts: 20m
+title: A dependency install unpacks small files beside a mail queue
+lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 300Gi, used: 130Gi, inodes: 19660800}
+  disk: {size: 150Gi, used: 35Gi, inodes: 3000000, usedInodes: 600000}
 images:
-  web: {layers: {web: 2Gi}}
-  logs: {layers: {logs: 1Gi}}
-  model-v3: {layers: {model-v3: 50Gi}, onNode: false}
-  model-v1: {layers: {model-v1: 45Gi}, unusedFor: 300h}
-  model-v2: {layers: {model-v2: 45Gi}, unusedFor: 20h}
+  nodejs: {layers: {nodejs: 2Gi}}
+  postfix: {layers: {postfix: 1Gi}}
+  minio: {layers: {minio: 1Gi}}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
-    anewAfter: 1s
+  install:
+    namespace: ci
+    owner: Job ci/install
+    anewAfter: 10s
+    volumes:
+      data: {}
     containers:
       main:
-        image: web
+        image: nodejs
         writes:
-        - {to: layer, atOnce: 2Gi}
-  logs:
-    namespace: infra
-    owner: DaemonSet infra/logs
+        - {to: volume data, from: 4m, bytesPerSecond: 5Mi, inodesPerSecond: 2400}
+  postfix:
+    namespace: mail
+    owner: StatefulSet mail/postfix
     anewAfter: 1s
+    volumes:
+      data: {}
     containers:
       main:
-        image: logs
-  model:
-    namespace: ml
-    owner: ReplicaSet ml/model
+        image: postfix
+        request: 6Gi
+        writes:
+        - {to: volume data, atOnce: 3Gi, atOnceInodes: 350000}
+  minio:
+    namespace: storage
+    owner: StatefulSet storage/minio
     anewAfter: 1s
-    starts: 4m
+    volumes:
+      data: {}
     containers:
       main:
-        image: model-v3
-pullBytesPerSecond: 150Mi
+        image: minio
+        writes:
+        - {to: volume data, atOnce: 45Gi, atOnceInodes: 5000}
+kubelet:
+  evictionHard: {nodefs.available: 10%, imagefs.available: 15%, nodefs.inodesFree: 5%, imagefs.inodesFree: 5%}

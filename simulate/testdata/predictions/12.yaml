@@ -1,42 +1,37 @@
 version: 1
-title: A training job with a large image arrives on a small node
-lasts: 20m
+title: A cron script on the host leaves lock files behind
+lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 100Gi, used: 55Gi, inodes: 6553600}
+  disk: {size: 100Gi, used: 30Gi, inodes: 1500000, usedInodes: 500000}
 images:
-  web: {layers: {web: 2Gi}}
-  pg: {layers: {pg: 2Gi}}
-  trainer: {layers: {trainer: 45Gi}, onNode: false}
-  web-v8: {layers: {web-v8: 2Gi}, unusedFor: 50h}
+  cms: {layers: {cms: 2Gi}}
+  varnish: {layers: {varnish: 1Gi}}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  cms:
+    namespace: site
+    owner: ReplicaSet site/cms
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: cms
         writes:
-        - {to: layer, atOnce: 2Gi}
-  pg:
-    namespace: db
-    owner: StatefulSet db/pg
+        - {to: layer, atOnce: 2Gi, atOnceInodes: 15000}
+  varnish:
+    namespace: site
+    owner: ReplicaSet site/varnish
     anewAfter: 1s
     volumes:
       data: {}
     containers:
       main:
-        image: pg
-        request: 12Gi
+        image: varnish
+        request: 20Gi
         writes:
-        - {to: volume data, atOnce: 8Gi}
-  train:
-    namespace: ml
-    owner: Job ml/train
-    anewAfter: 10s
-    starts: 3m
-    containers:
-      main:
-        image: trainer
-pullBytesPerSecond: 100Mi
+        - {to: volume data, atOnce: 12Gi, atOnceInodes: 200}
+host:
+  cron:
+    on: disk
+    writes: {from: 3m, inodesPerSecond: 1200, until: 16m}
+kubelet:
+  evictionHard: {nodefs.available: 10%, imagefs.available: 15%, nodefs.inodesFree: 5%, imagefs.inodesFree: 5%}

@@ -1,35 +1,34 @@
 version: 1
-title: A cache warms up on a node with a soft threshold
-lasts: 25m
+title: A gateway is switched to trace logging
+lasts: 20m
 spareNode: true
 filesystems:
-  disk: {size: 200Gi, used: 90Gi, inodes: 13107200}
+  disk: {size: 60Gi, used: 30Gi, inodes: 3932160}
 images:
-  web: {layers: {web: 2Gi}}
-  cache: {layers: {cache: 2Gi}}
+  envoy: {layers: {envoy: 1Gi}}
+  orders: {layers: {orders: 2Gi}}
+  orders-prev: {layers: {orders-prev: 2Gi}, unusedFor: 36h}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  envoy:
+    namespace: edge
+    owner: ReplicaSet edge/envoy
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: envoy
         writes:
-        - {to: layer, atOnce: 4Gi}
-  cache:
+        - {to: log, from: 3m, bytesPerSecond: 20Mi}
+  orders:
     namespace: shop
-    owner: ReplicaSet shop/cache
+    owner: ReplicaSet shop/orders
     anewAfter: 1s
-    volumes:
-      data: {}
     containers:
       main:
-        image: cache
-        request: 10Gi
+        image: orders
+        request: 4Gi
         writes:
-        - {to: volume data, from: 3m, bytesPerSecond: 120Mi, atMost: 60Gi}
+        - {to: layer, atOnce: 2Gi}
+        - {to: log, from: 1m, bytesPerSecond: 1Mi}
 kubelet:
-  evictionHard: {nodefs.available: 10%, imagefs.available: 15%}
-  evictionSoft: {nodefs.available: 30%}
-  evictionSoftGracePeriod: {nodefs.available: 3m}
+  containerLogMaxSize: 50Mi
+  containerLogMaxFiles: 5

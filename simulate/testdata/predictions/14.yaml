@@ -1,44 +1,38 @@
 version: 1
-title: A renderer writes to its layer on a node with a separate image disk
+title: A consumer logs stack traces on a node that retains large logs
 lasts: 25m
 spareNode: true
 filesystems:
-  root: {size: 100Gi, used: 20Gi, inodes: 6553600}
-  images: {size: 200Gi, used: 30Gi, inodes: 13107200}
+  root: {size: 60Gi, used: 24Gi, inodes: 3932160}
+  images: {size: 200Gi, used: 40Gi, inodes: 13107200}
 layout: {nodefs: root, imagefs: images}
 images:
-  web: {layers: {web: 2Gi}}
-  render: {layers: {render: 6Gi}}
-  kafka: {layers: {kafka: 2Gi}}
-  render-v1: {layers: {render-v1: 14Gi}, unusedFor: 150h}
-  render-v2: {layers: {render-v2: 12Gi}, unusedFor: 10h}
+  consumer: {layers: {consumer: 2Gi}}
+  solr: {layers: {solr: 2Gi}}
+  solr-8: {layers: {solr-8: 25Gi}, unusedFor: 260h}
 pods:
-  render:
-    namespace: media
-    owner: ReplicaSet media/render
+  consumer:
+    namespace: data
+    owner: ReplicaSet data/consumer
     anewAfter: 1s
     containers:
       main:
-        image: render
+        image: consumer
+        request: 1Gi
         writes:
-        - {to: layer, from: 3m, bytesPerSecond: 150Mi}
-  kafka:
-    namespace: data
-    owner: StatefulSet data/kafka
+        - {to: log, from: 3m, bytesPerSecond: 40Mi}
+  solr:
+    namespace: search
+    owner: StatefulSet search/solr
     anewAfter: 1s
     volumes:
       data: {}
     containers:
       main:
-        image: kafka
+        image: solr
         writes:
-        - {to: volume data, atOnce: 40Gi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
-    anewAfter: 1s
-    containers:
-      main:
-        image: web
-        writes:
-        - {to: layer, atOnce: 3Gi}
+        - {to: layer, atOnce: 35Gi}
+        - {to: volume data, atOnce: 3Gi}
+kubelet:
+  containerLogMaxSize: 10Gi
+  containerLogMaxFiles: 10

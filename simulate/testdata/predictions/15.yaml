@@ -1,44 +1,46 @@
 version: 1
-title: A scratch volume grows on a small root disk beside an image disk
-lasts: 20m
-spareNode: true
+title: A compaction runs under a soft threshold with a long grace period
+lasts: 25m
 filesystems:
-  root: {size: 50Gi, used: 18Gi, inodes: 3276800}
-  images: {size: 300Gi, used: 40Gi, inodes: 19660800}
-layout: {nodefs: root, imagefs: images}
+  disk: {size: 200Gi, used: 95Gi, inodes: 13107200}
 images:
-  web: {layers: {web: 2Gi}}
-  etl: {layers: {etl: 2Gi}}
-  search: {layers: {search: 2Gi}}
-  spark: {layers: {spark: 30Gi}, unusedFor: 100h}
-  etl-old: {layers: {etl-old: 20Gi}, unusedFor: 6h}
+  tsdb: {layers: {tsdb: 2Gi}}
+  alerts: {layers: {alerts: 1Gi}}
 pods:
-  etl:
-    namespace: data
-    owner: Job data/etl
-    anewAfter: 10s
+  tsdb:
+    namespace: monitoring
+    owner: StatefulSet monitoring/tsdb
+    anewAfter: 1s
+    priority: 1000
     volumes:
       data: {}
     containers:
       main:
-        image: etl
+        image: tsdb
+        request: 30Gi
         writes:
-        - {to: volume data, from: 3m, bytesPerSecond: 45Mi}
-  search:
-    namespace: search
-    owner: StatefulSet search/search
+        - {to: volume data, atOnce: 20Gi}
+  alerts:
+    namespace: monitoring
+    owner: ReplicaSet monitoring/alerts
     anewAfter: 1s
     containers:
       main:
-        image: search
+        image: alerts
         writes:
-        - {to: layer, atOnce: 45Gi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
-    anewAfter: 1s
+        - {to: layer, atOnce: 2Gi}
+  compact:
+    namespace: monitoring
+    owner: Job monitoring/compact
+    anewAfter: 10s
     containers:
       main:
-        image: web
+        image: tsdb
+        request: 5Gi
+        exitsAfter: 9m
         writes:
-        - {to: layer, atOnce: 1Gi}
+        - {to: layer, from: 3m, bytesPerSecond: 150Mi, atMost: 40Gi}
+kubelet:
+  evictionHard: {nodefs.available: 10%, imagefs.available: 15%}
+  evictionSoft: {nodefs.available: 25%}
+  evictionSoftGracePeriod: {nodefs.available: 10m}

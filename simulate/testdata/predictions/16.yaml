@@ -1,43 +1,37 @@
 version: 1
-title: A session store creates many small files
+title: A feature store loads a snapshot on a node with a soft threshold and earlier releases
 lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 200Gi, used: 40Gi, inodes: 2000000, usedInodes: 400000}
+  disk: {size: 300Gi, used: 80Gi, inodes: 19660800}
 images:
-  web: {layers: {web: 2Gi}}
-  php: {layers: {php: 1Gi}}
-  pg: {layers: {pg: 2Gi}}
-  php-old: {layers: {php-old: 2Gi}, unusedFor: 90h}
+  features: {layers: {features: 3Gi}}
+  ranker: {layers: {ranker: 4Gi}}
+  ranker-v1: {layers: {ranker-v1: 48Gi}, unusedFor: 330h}
+  ranker-v2: {layers: {ranker-v2: 36Gi}, unusedFor: 28h}
 pods:
-  sessions:
-    namespace: shop
-    owner: ReplicaSet shop/sessions
-    anewAfter: 1s
-    containers:
-      main:
-        image: php
-        writes:
-        - {to: layer, from: 3m, inodesPerSecond: 1800, bytesPerSecond: 7Mi}
-  pg:
-    namespace: db
-    owner: StatefulSet db/pg
+  features:
+    namespace: ml
+    owner: StatefulSet ml/features
     anewAfter: 1s
     volumes:
       data: {}
     containers:
       main:
-        image: pg
+        image: features
+        request: 30Gi
         writes:
-        - {to: volume data, atOnce: 30Gi, atOnceInodes: 2000}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+        - {to: volume data, from: 3m, bytesPerSecond: 90Mi, atMost: 64Gi}
+  ranker:
+    namespace: ml
+    owner: ReplicaSet ml/ranker
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: ranker
         writes:
-        - {to: layer, atOnce: 1Gi}
+        - {to: layer, atOnce: 5Gi}
 kubelet:
-  evictionHard: {nodefs.available: 10%, imagefs.available: 15%, nodefs.inodesFree: 5%, imagefs.inodesFree: 5%}
+  evictionHard: {nodefs.available: 10%, imagefs.available: 15%}
+  evictionSoft: {nodefs.available: 28%}
+  evictionSoftGracePeriod: {nodefs.available: 2m}

@@ -1,59 +1,45 @@
 version: 1
-title: A weekday on a large shop node
-lasts: 20m
+title: A speech model is rolled out while a dataset is unpacked
+lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 500Gi, used: 120Gi, inodes: 32768000}
+  root: {size: 100Gi, used: 25Gi, inodes: 6553600}
+  images: {size: 200Gi, used: 30Gi, inodes: 13107200}
+layout: {nodefs: root, imagefs: images}
 images:
-  web: {layers: {web: 2Gi}}
-  pg: {layers: {pg: 2Gi}}
-  logs: {layers: {logs: 1Gi}}
-  builder: {layers: {builder: 5Gi}}
-  web-v5: {layers: {web-v5: 8Gi}, unusedFor: 400h}
-  web-v6: {layers: {web-v6: 8Gi}, unusedFor: 30h}
+  asr-v2: {layers: {torch: 20Gi, asr-v2: 10Gi}}
+  asr-v3: {layers: {torch: 20Gi, asr-v3: 44Gi}, onNode: false}
+  unpack: {layers: {unpack: 2Gi}}
+  vision: {layers: {vision: 56Gi}, unusedFor: 240h}
+  tts: {layers: {tts: 30Gi}, unusedFor: 16h}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  asr:
+    namespace: ml
+    owner: ReplicaSet ml/asr
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: asr-v2
         writes:
         - {to: layer, atOnce: 2Gi}
-  pg:
-    namespace: db
-    owner: StatefulSet db/pg
-    anewAfter: 1s
-    volumes:
-      data: {}
-    containers:
-      main:
-        image: pg
-        request: 80Gi
-        writes:
-        - {to: volume data, atOnce: 50Gi}
-  logs:
-    namespace: infra
-    owner: DaemonSet infra/logs
-    anewAfter: 1s
-    containers:
-      main:
-        image: logs
-        writes:
-        - {to: log, from: 3m, bytesPerSecond: 1Mi}
-  build:
-    namespace: ci
-    owner: Job ci/build
+  unpack:
+    namespace: ml
+    owner: Job ml/unpack
     anewAfter: 10s
     volumes:
       data: {}
     containers:
       main:
-        image: builder
+        image: unpack
+        request: 40Gi
         writes:
-        - {to: volume data, from: 4m, bytesPerSecond: 100Mi, atMost: 35Gi}
-  shell:
+        - {to: volume data, from: 3m, bytesPerSecond: 60Mi, atMost: 35Gi}
+  asr-next:
+    namespace: ml
+    owner: ReplicaSet ml/asr-next
+    anewAfter: 1s
+    starts: 5m
     containers:
       main:
-        image: web
+        image: asr-v3
+pullBytesPerSecond: 120Mi

@@ -1,42 +1,42 @@
 version: 1
-title: A rollout on a small node with a steady queue
-lasts: 15m
-spareNode: true
+title: A simulation suite is scheduled on a laboratory node with a pinned image
+lasts: 25m
 filesystems:
-  disk: {size: 60Gi, used: 26Gi, inodes: 3932160}
+  disk: {size: 150Gi, used: 58Gi, inodes: 9830400}
 images:
-  web: {layers: {web: 2Gi}}
-  queue: {layers: {queue: 1Gi}}
-  web-next: {layers: {web-next: 3Gi}, onNode: false}
-  web-prev: {layers: {web-prev: 2Gi}, unusedFor: 26h}
+  lims: {layers: {lims: 2Gi}}
+  share: {layers: {share: 1Gi}}
+  recovery: {layers: {recovery: 24Gi}, unusedFor: 900h, pinned: true}
+  lims-prev: {layers: {lims-prev: 4Gi}, unusedFor: 75h}
+  solver: {layers: {solver: 72Gi}, onNode: false}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  lims:
+    namespace: lab
+    owner: ReplicaSet lab/lims
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: lims
+        request: 4Gi
         writes:
-        - {to: layer, atOnce: 1Gi}
-  queue:
-    namespace: data
-    owner: StatefulSet data/queue
+        - {to: layer, atOnce: 2Gi}
+  share:
+    namespace: lab
+    owner: StatefulSet lab/share
     anewAfter: 1s
     volumes:
       data: {}
     containers:
       main:
-        image: queue
-        request: 8Gi
+        image: share
         writes:
-        - {to: volume data, atOnce: 5Gi}
-  web-next:
-    namespace: shop
-    owner: ReplicaSet shop/web-next
-    anewAfter: 1s
-    starts: 5m
+        - {to: volume data, atOnce: 10Gi}
+  solver:
+    namespace: lab
+    owner: Job lab/solver
+    anewAfter: 10s
+    starts: 4m
     containers:
       main:
-        image: web-next
-pullBytesPerSecond: 40Mi
+        image: solver
+pullBytesPerSecond: 130Mi

@@ -1,49 +1,41 @@
 version: 1
-title: A database restores within its request beside pods without requests
+title: Two tenants with storage limits import their data
 lasts: 25m
 spareNode: true
 filesystems:
-  disk: {size: 400Gi, used: 140Gi, inodes: 26214400}
+  disk: {size: 400Gi, used: 90Gi, inodes: 26214400}
 images:
-  pg: {layers: {pg: 2Gi}}
-  web: {layers: {web: 2Gi}}
-  cache: {layers: {cache: 2Gi}}
+  importer: {layers: {importer: 2Gi}}
+  dashboard: {layers: {dashboard: 1Gi}}
+  importer-v3: {layers: {importer-v3: 10Gi}, unusedFor: 180h}
 pods:
-  pg:
-    namespace: db
-    owner: StatefulSet db/pg
-    anewAfter: 1s
-    volumes:
-      data: {}
+  import-a:
+    namespace: tenant-a
     containers:
       main:
-        image: pg
-        request: 200Gi
+        image: importer
+        request: 10Gi
+        limit: 20Gi
         writes:
-        - {to: volume data, from: 3m, bytesPerSecond: 220Mi, atMost: 160Gi}
-  cache:
-    namespace: shop
-    owner: ReplicaSet shop/cache
-    anewAfter: 1s
+        - {to: layer, from: 3m, bytesPerSecond: 60Mi, atMost: 45Gi}
+  import-b:
+    namespace: tenant-b
+    owner: Job tenant-b/import-b
+    anewAfter: 10s
     volumes:
-      data: {}
+      data: {sizeLimit: 40Gi}
     containers:
       main:
-        image: cache
+        image: importer
+        request: 10Gi
         writes:
-        - {to: volume data, atOnce: 60Gi}
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+        - {to: volume data, from: 5m, bytesPerSecond: 50Mi, atMost: 25Gi}
+  dashboard:
+    namespace: ops
+    owner: ReplicaSet ops/dashboard
     anewAfter: 1s
     containers:
       main:
-        image: web
+        image: dashboard
         writes:
         - {to: layer, atOnce: 2Gi}
-  shell:
-    containers:
-      main:
-        image: web
-        writes:
-        - {to: layer, atOnce: 1Gi}

@@ -1,38 +1,50 @@
 version: 1
-title: Core dumps pile up on a host that has run many builds
-lasts: 20m
+title: A snapshot on the host and a converter write to different disks
+lasts: 30m
 spareNode: true
 filesystems:
-  disk: {size: 150Gi, used: 45Gi, inodes: 9830400}
+  root: {size: 80Gi, used: 26Gi, inodes: 5242880}
+  images: {size: 160Gi, used: 30Gi, inodes: 10485760}
+layout: {nodefs: root, imagefs: images}
 images:
-  web: {layers: {web: 2Gi}}
-  builder: {layers: {builder: 3Gi}}
-  jdk: {layers: {jdk: 20Gi}, unusedFor: 500h}
-  node: {layers: {node: 16Gi}, unusedFor: 60h}
-  android: {layers: {android: 24Gi}, unusedFor: 3h}
+  convert: {layers: {convert: 4Gi}}
+  rabbitmq: {layers: {rabbitmq: 1Gi}}
+  intranet: {layers: {intranet: 2Gi}}
+  convert-v5: {layers: {convert-v5: 6Gi}, unusedFor: 140h}
 pods:
-  web:
-    namespace: shop
-    owner: ReplicaSet shop/web
+  convert:
+    namespace: docs
+    owner: ReplicaSet docs/convert
     anewAfter: 1s
+    priority: 1000
     containers:
       main:
-        image: web
+        image: convert
+        request: 8Gi
         writes:
-        - {to: layer, atOnce: 2Gi}
-  build:
-    namespace: ci
-    owner: Job ci/build
-    anewAfter: 10s
+        - {to: layer, from: 6m, bytesPerSecond: 120Mi}
+  rabbitmq:
+    namespace: data
+    owner: StatefulSet data/rabbitmq
+    anewAfter: 1s
     volumes:
       data: {}
     containers:
       main:
-        image: builder
-        request: 10Gi
+        image: rabbitmq
+        request: 12Gi
         writes:
-        - {to: volume data, atOnce: 5Gi}
+        - {to: volume data, atOnce: 8Gi}
+  intranet:
+    namespace: office
+    owner: ReplicaSet office/intranet
+    anewAfter: 1s
+    containers:
+      main:
+        image: intranet
+        writes:
+        - {to: layer, atOnce: 4Gi}
 host:
-  coredumps:
-    on: disk
-    writes: {from: 5m, bytesPerSecond: 90Mi, atMost: 28Gi}
+  snapshot:
+    on: root
+    writes: {from: 3m, bytesPerSecond: 40Mi, atMost: 20Gi}
