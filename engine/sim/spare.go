@@ -31,7 +31,8 @@ func (n *node) isHeld(p *pod) bool {
 	if c == nil || n.cleaveAway() || p.engine.Critical() {
 		return false
 	}
-	hasNoOtherNode := p.engine.Pinned || p.waitedForNode
+	replacedForFree := controllerOf(p) == policy.ReplicaSet || controllerOf(p) == policy.StatefulSet
+	hasNoOtherNode := p.engine.Pinned || p.waitedForNode && replacedForFree
 	return hasNoOtherNode && c.config.TurnedAway(c.state, p.engine.Owner, n.time()) != nil
 }
 

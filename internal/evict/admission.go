@@ -34,6 +34,8 @@ type Admission struct {
 	waiting sync.Map
 	// held is told when a pod begins to wait. It must not block.
 	held func(pod admission.Pod, why string)
+	// startedAt is when the process began to serve.
+	startedAt time.Time
 	// where says where the commands for this cleave are run.
 	where string
 	// pressure is the result of the last pass, nil before the first.
@@ -42,14 +44,15 @@ type Admission struct {
 
 // NewAdmission returns an Admission that goes by the decisions of a loop.
 func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, held func(pod admission.Pod, why string)) *Admission {
-	return &Admission{cfg: cfg, loop: loop, pods: pods, held: held, where: "on the node"}
+	return &Admission{cfg: cfg, loop: loop, pods: pods, held: held, startedAt: time.Now(), where: "on the node"}
 }
 
 // Configure has the proxy hold the calls that start pods and containers.
 func (a *Admission) Configure(c *proxy.Config) {
 	var holds []map[string]admission.Hold
 	if evictsByAPI(a.cfg) {
-		holds = append(holds, admission.Pods(a.noting(true, a.refusesPod)), admission.Pods(a.sendsBack), admission.Containers(a.pods.runtime.refusesRestart))
+		holds = append(holds, admission.Pods(a.awaitHolds), admission.Pods(a.noting(true, a.refusesPod)), admission.Pods(a.sendsBack))
+		holds = append(holds, admission.Containers(a.pods.runtime.refusesRestart))
 	}
 	if a.cfg.Kube.Admission && a.cfg.Mode == config.ModeCRI {
 		holds = append(holds, admission.Containers(a.noting(false, a.refusesContainer)))

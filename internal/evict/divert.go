@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/policy"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
@@ -23,7 +24,7 @@ type Pressure interface {
 // does not depend on that, one replacement that arrives despite the pressure is sent back.
 type diverter struct {
 	pressure Pressure
-	// slipped is read by the [Mover].
+	// slipped has the pods that the [Mover] sends back.
 	slipped chan *kube.Pod
 
 	mu sync.Mutex
@@ -82,6 +83,22 @@ func (d *diverter) catch(view kube.View, starting admission.Pod) *kube.Pod {
 	}
 }
 
+// offerAgain has a held pod sent back once it has waited for [policy.HeldBeforeMove], and expects its replacement.
+func (d *diverter) offerAgain(view kube.View, held admission.Pod) {
+	pod := divertible(view, held)
+	if pod == nil || pod.WaitedForNodeSince.IsZero() || time.Since(pod.WaitedForNodeSince) < policy.HeldBeforeMove {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	select {
+	case d.slipped <- pod:
+		lasts := sendBackTimeout + controllerOf(pod).ReplacedWithin()
+		d.expected[pod.Owner] = replacement{time.Now().Add(lasts), view}
+	default: // the kubelet's next try
+	}
+}
+
 // divertible returns a pending pod whose replacement DiskPressure would keep away; else nil.
 func divertible(view kube.View, starting admission.Pod) *kube.Pod {
 	pod := pending(view, starting, time.Now())
@@ -97,5 +114,5 @@ func has(view kube.View, pod *kube.Pod) bool {
 }
 
 func slippedReason(pod *kube.Pod) string {
-	return "an earlier pod of " + pod.Owner + " has just been evicted from this node"
+	return "an earlier pod of " + pod.Owner + " was evicted from this node"
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
+	"github.com/cleave-cri/cleave/internal/policy"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
@@ -43,5 +44,25 @@ func TestWhichReplacementIsSentBack(t *testing.T) {
 				t.Errorf("%s: sent back %t, and the next one %t", name, got, again)
 			}
 		})
+	}
+}
+
+func TestAHeldPodIsOfferedToOtherNodes(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	for name, tc := range map[string]struct {
+		waitsSince time.Time
+		want       bool
+	}{
+		"after a minute":           {now.Add(-policy.HeldBeforeMove), true},
+		"not before":               {now.Add(-policy.HeldBeforeMove / 2), false},
+		"not one that got no wait": {time.Time{}, false},
+	} {
+		d := diverter{slipped: make(chan *kube.Pod, 1), expected: map[string]replacement{}}
+		pod := &kube.Pod{UID: "1", Phase: "Pending", Owner: "ReplicaSet shop/web", WaitedForNodeSince: tc.waitsSince}
+		d.offerAgain(kube.Merge(kube.Snapshot{Source: "test", AsOf: now, Pods: []*kube.Pod{pod}}), admission.Pod{UID: "1"})
+		if sentBack := len(d.slipped) > 0; sentBack != tc.want || d.expects() != tc.want {
+			t.Errorf("%s: sent back %t, and a replacement is expected: %t", name, sentBack, d.expects())
+		}
 	}
 }

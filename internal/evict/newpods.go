@@ -7,13 +7,37 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
-	"github.com/cleave-cri/cleave/internal/policy"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
 
-// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's watch may be ahead of ours.
-const watchLag = time.Second
+const (
+	// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's watch may be ahead of ours.
+	watchLag = time.Second
+	// startLag is how long after cleave's start a sandbox waits for the saved holds to become known.
+	startLag = 5 * time.Second
+	// creationSlack allows for a pod's time of creation, which has whole seconds and is by another clock.
+	creationSlack = 2 * time.Second
+)
+
+// awaitHolds delays a sandbox that comes in cleave's first moments, so that a restart lifts no hold.
+func (a *Admission) awaitHolds(admission.Pod) (refusal string) {
+	tick := time.NewTicker(startLag / 100)
+	defer tick.Stop()
+	for time.Since(a.startedAt) < startLag && !a.knowsHolds() {
+		<-tick.C
+	}
+	return ""
+}
+
+// knowsHolds reports whether the saved holds are read, and, if there are any, whether a pause has lifted them.
+func (a *Admission) knowsHolds() bool {
+	s := a.loop.Status()
+	if s.Pass == nil {
+		return false
+	}
+	return len(s.Config.Holds(s.Engine, time.Now())) == 0 || !a.loop.Pause.State().Starting
+}
 
 // holdsAny says whether the new pods of some owner have to wait.
 func (a *Admission) holdsAny() bool {
@@ -32,6 +56,9 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	bar := barred(s.Config, s.Engine, view, pod, observed.Pinned, now)
 	if bar == nil {
 		return ""
+	}
+	if !observed.Pinned {
+		a.pods.diverter.offerAgain(view, pod)
 	}
 	return a.holdReason(*bar)
 }
@@ -85,11 +112,11 @@ func barred(by engine.Config, state engine.State, view kube.View, pod admission.
 	return nil
 }
 
-// foundNoOtherNode reports whether a pod waited for a node while this one reported pressure for an eviction. A pod
-// that was created later has waited for another reason, such as a busy scheduler.
+// foundNoOtherNode reports whether a pod has come after an eviction, and has waited for a node. Another node may still turn up,
+// so this counts only for a pod that can go back to the scheduler at no cost.
 func foundNoOtherNode(pod *kube.Pod, evictedAt time.Time) bool {
-	since := pod.WaitedForNodeSince
-	return !since.IsZero() && since.Sub(evictedAt) < policy.BriefPressureEndsWithin
+	mayGoBack := pod.ReplacedForFree() && !pod.ToleratesDiskPressure
+	return mayGoBack && pod.WaitedForNodeSince.After(evictedAt.Add(-creationSlack))
 }
 
 // observedPod returns a pod as the controller sees it.

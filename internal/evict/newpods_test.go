@@ -6,8 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -21,6 +24,7 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	by := engine.Config{TransitionPeriod: 5 * time.Minute, Options: engine.Cleave()}
 	state := engine.State{Gone: []engine.Departure{{UID: "a", Owner: "Job shop/a", At: now}, {UID: "b", At: now}, {UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute), Hold: true}}}
 	priority := engine.SystemCritical
+	replicaSet := []kube.Controller{{APIVersion: "apps/v1", Kind: "ReplicaSet"}}
 	for _, tc := range []struct {
 		name string
 		pod  kube.Pod
@@ -30,8 +34,9 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	}{
 		{"the next of the same owner", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web"}, 0, 0, true},
 		{"one that another node might take", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 0, false},
-		{"one that no other has taken", kube.Pod{Owner: "ReplicaSet shop/web", WaitedForNodeSince: now.Add(-time.Minute)}, 0, 0, true},
-		{"a later one, for which the scheduler was slow", kube.Pod{Owner: "ReplicaSet shop/web", WaitedForNodeSince: now.Add(-5 * time.Second)}, 0, 0, false},
+		{"one that no other has taken", kube.Pod{Owner: "ReplicaSet shop/web", Controllers: replicaSet, WaitedForNodeSince: now.Add(-time.Minute)}, 0, 0, true},
+		{"one that was in the queue before", kube.Pod{Owner: "ReplicaSet shop/web", Controllers: replicaSet, WaitedForNodeSince: now.Add(-70 * time.Second)}, 0, 0, false},
+		{"one that can't go back at no cost", kube.Pod{Owner: "ReplicaSet shop/web", WaitedForNodeSince: now.Add(-time.Minute)}, 0, 0, false},
 		{"one whose volume is local", kube.Pod{Owner: "ReplicaSet shop/web", Claims: map[kube.MountPoint]string{{}: "local"}}, 0, 0, true},
 		{"one whose volume is not", kube.Pod{Owner: "ReplicaSet shop/web", Claims: map[kube.MountPoint]string{{}: "cloud"}}, 0, 0, false},
 		{"when the time is over", kube.Pod{Pinned: true, Owner: "ReplicaSet shop/web"}, 0, 4 * time.Minute, false},
@@ -98,5 +103,38 @@ func TestAHoldIsReportedOnce(t *testing.T) {
 	}
 	if want := []string{"web: first", "web: second"}; !slices.Equal(got, want) {
 		t.Errorf("reported %q, want %q", got, want)
+	}
+}
+
+func TestASandboxWaitsForTheSavedHolds(t *testing.T) {
+	t.Parallel()
+	const firstPass, marksKnown = time.Second, 2 * time.Second
+	for name, tc := range map[string]struct {
+		passes, holds bool
+		want          time.Duration
+	}{
+		"there are none":   {passes: true, want: firstPass},
+		"there is one":     {passes: true, holds: true, want: marksKnown},
+		"no pass is ended": {want: startLag},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			loop := NewLoop(Parts{Pause: NewPause(t.TempDir(), func(PauseState) {}, zap.NewNop())})
+			a := NewAdmission(config.Config{}, loop, nil, nil)
+			if tc.passes {
+				time.AfterFunc(firstPass, func() {
+					loop.update(func(s *Status) {
+						s.Pass = &record.Record{}
+						s.Config = engine.Config{TransitionPeriod: time.Minute, Options: engine.Cleave()}
+						s.Engine.Gone = []engine.Departure{{Owner: "DaemonSet shop/agent", At: began, Hold: tc.holds}}
+					})
+				})
+			}
+			time.AfterFunc(marksKnown, func() { loop.Pause.Mark("") })
+			a.awaitHolds(admission.Pod{})
+			if got := time.Since(began).Truncate(time.Second); got != tc.want {
+				t.Errorf("%s: it has waited for %s, want %s", name, got, tc.want)
+			}
+		})
 	}
 }

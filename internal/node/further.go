@@ -115,6 +115,9 @@ func (sv *surveyor) findFurther(s, last *survey) {
 func (f furtherFinder) keepVolumes(earlier []*volume) {
 	h := &f.s.host
 	for _, v := range earlier {
+		if now := h.volumeAt(v.spot); now != nil && now.name == v.name && now.claim == "" {
+			now.claim = v.claim // only a container's mount tells it, and the volume's next pod may have no container yet
+		}
 		overlaps := func(spot fsstats.Spot) bool { return spot.Within(v.spot) || v.spot.Within(spot) }
 		if v.whole || h.Mounts.Locate(v.path) != v.spot || slices.ContainsFunc(h.volumes, func(o *volume) bool { return overlaps(o.spot) }) ||
 			slices.ContainsFunc(h.HostPaths, func(p HostPath) bool { return p.Spot.Within(v.spot) }) {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/kube"
 )
 
 // sameDisk has every path on one filesystem.
@@ -34,6 +35,20 @@ func TestAHostPathsDiskIsKeptByItsPresentFigures(t *testing.T) {
 		furtherFinder{sv, s, last, map[fsstats.Device]bool{}}.keepShort(last.host.further)
 		if kept := len(s.host.further) == 1; kept != tc.kept {
 			t.Errorf("with %d available before and %d now, kept is %t", tc.before, tc.now, kept)
+		}
+	}
+}
+
+// The kubelet mounts a local volume for a pod that waits for its sandbox.
+func TestAVolumeKeepsItsClaimWhileItsPodWaits(t *testing.T) {
+	t.Parallel()
+	spot := fsstats.Spot{Device: fsstats.Device{Major: 8}, Path: "/srv/db"}
+	pod := &kube.Pod{Namespace: "shop", Name: "db-0", Claims: map[kube.MountPoint]string{{}: "data-db-0"}}
+	for name, pinned := range map[string]bool{"the same volume": true, "another one in its folder": false} {
+		s := &survey{host: Host{volumes: []*volume{{name: name, path: spot.Path, spot: spot}}}}
+		furtherFinder{s: s}.keepVolumes([]*volume{{name: "the same volume", claim: "shop/data-db-0", path: spot.Path, spot: spot}})
+		if s.host.pins(pod) != pinned {
+			t.Errorf("%s: pinned is %t", name, !pinned)
 		}
 	}
 }

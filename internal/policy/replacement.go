@@ -29,9 +29,9 @@ func (c Controller) ReplacedWithin() time.Duration {
 	}
 }
 
-// BriefPressureEndsWithin is the longest that DiskPressure for an eviction lasts: the pod's end, [Controller.ReplacedWithin],
-// and the kubelet's next status.
-const BriefPressureEndsWithin = 35 * time.Second
+// HeldBeforeMove is after how long a held pod that is not pinned goes back to the scheduler. Another node may have
+// room by then, and the scheduler does not move a pod that has a node.
+const HeldBeforeMove = time.Minute
 
 // MovesCountFor is how long a move counts towards the limit of its image.
 const MovesCountFor = 5 * time.Minute

@@ -83,7 +83,7 @@ func tell(f episode.Facts, p episode.Episode, e episode.Eviction) Account {
 	case e.Rule == episode.Requests:
 		t.change("Lower its request of ephemeral-storage, or let the scheduler choose its node: a pod with nodeName is placed without that check.")
 	case e.Rule == episode.TurnedAway:
-		t.change("Its event DiskPodTurnedAway and `cleave timeline` say which. An image that does not fit needs a node with more free space.")
+		t.change("Its event DiskPodTurnedAway says which; in `cleave timeline` a refused pull or an eviction comes before it. An image that does not fit needs a node with more free space.")
 	case e.Rule.OfDisk():
 		t.shortage()
 	default:
