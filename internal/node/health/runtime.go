@@ -26,6 +26,9 @@ import (
 // answerLimit is how long the runtime and its snapshotter may take for an answer that needs no disk.
 const answerLimit = 3 * time.Second
 
+// reconnectLimit is more than the longest pause between two attempts to connect to the runtime.
+const reconnectLimit = 4 * time.Second
+
 // runtimeProcess is what is known of the runtime. Its directories stay known when it ends.
 type runtimeProcess struct {
 	// pid is 0 if it is not running, or is in another PID namespace.
@@ -54,9 +57,7 @@ func (k *check) askRuntime(ctx context.Context) {
 	found.Name = kind.Name
 	found.Unit = unitOf(kind, socket)
 
-	limited, cancel := context.WithTimeout(ctx, answerLimit)
-	defer cancel()
-	_, err := runtimeapi.NewRuntimeServiceClient(k.conn).Version(limited, &runtimeapi.VersionRequest{})
+	err := askVersion(ctx, k.conn, socket)
 	pid := k.runtime.pid
 	if pid == 0 || err != nil || !k.runtime.answers || !process.ProgramOf(pid).Is("containerd") {
 		pid = unixsock.Listener(ctx, socket)
@@ -88,6 +89,26 @@ func (k *check) askRuntime(ctx context.Context) {
 		found.Down = cmp.Or(withoutSubject(err, kind.Name), "does not answer on "+socket)
 		found.Error = cmp.Or(k.fatalError(ctx, found.Unit), unlessExplained(err, kind.Name))
 	}
+}
+
+// askVersion returns nil if the runtime answers. Between two attempts to connect, gRPC fails each call with the error of
+// the last one. So if the socket accepts connections again, the question waits for the next attempt.
+func askVersion(ctx context.Context, conn grpc.ClientConnInterface, socket string) error {
+	ask := func(limit time.Duration, options ...grpc.CallOption) error {
+		limited, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		_, err := runtimeapi.NewRuntimeServiceClient(conn).Version(limited, &runtimeapi.VersionRequest{}, options...)
+		return err
+	}
+	err := ask(answerLimit)
+	if status.Code(err) != codes.Unavailable {
+		return err
+	}
+	isBack, _ := unixsock.Alive(socket) //nolint:errcheck // then the first error stands
+	if isBack && ask(reconnectLimit, grpc.WaitForReady(true)) == nil {
+		return nil
+	}
+	return err
 }
 
 // withoutSubject returns an error that is a sentence about the runtime, without the runtime's name; empty for other errors.
