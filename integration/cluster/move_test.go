@@ -183,6 +183,8 @@ func (n lifeNode) killInstalls(used, unused string) {
 			return err
 		})
 	}
+	const listPrograms = "ls -ld /bin /bin/ /bin/sh /usr/bin/sh /usr/bin/dash; find /usr/bin /usr/sbin /usr/lib | wc -l"
+	programs := n.out(listPrograms)
 	command, kills := "cleave install "+n.flags+" --yes", 0
 	for done := false; !done; kills++ {
 		// Each run gets one step further. Every second one also takes the unit's commands with it.
@@ -195,6 +197,9 @@ func (n lifeNode) killInstalls(used, unused string) {
 				move=$(systemctl show -P ControlPID containerd); [ $move = 0 ] || { sleep 0.0$((RANDOM %% 10)); kill -9 $move || true; echo and the move; break; }; sleep 0.02
 			done`, command, kills))
 		n.t.Log("killed at:", strings.ReplaceAll(out, "\n", "; "))
+		if diff := cmp.Diff(programs, n.out("exec 2>&1; set +e; "+listPrograms)); diff != "" {
+			n.t.Errorf("the node's own programs have changed (-before +after):\n%s", diff)
+		}
 		if strings.Contains(out, "failed") || kills > 60 {
 			n.t.Fatal("the install does not go on")
 		}

@@ -21,7 +21,7 @@ func (versionOnly) Version(context.Context, *runtimeapi.VersionRequest) (*runtim
 	return &runtimeapi.VersionResponse{}, nil
 }
 
-func TestARuntimeThatHasJustStartedIsNotDown(t *testing.T) {
+func TestANewRuntimeIsNotDown(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
 	conn, err := upstream.Connect(socket, upstream.Plain(socket))
