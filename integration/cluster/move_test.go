@@ -173,12 +173,13 @@ func (n lifeNode) killInstalls(used, unused string) {
 	must(n.t, n.Join(n.t.Context()))
 	n.start("old", used, appends)
 	n.sh("crictl pull " + unused)
+	// Each container has a log path. For one without, the kubelet's collection deletes what it can in /, beginning with /bin.
 	works := func(when string) {
 		n.t.Helper()
 		n.await("containerd has all images "+when, func() error {
 			_, err := n.Shell(n.t.Context(), "for ref in "+used+" "+unused+`; do crictl inspecti $ref >/dev/null
-				echo '{"metadata":{"name":"c"},"image":{"image":"'$ref'"},"command":["true"]}' >/run/c.json
-				echo '{"metadata":{"name":"p","namespace":"n","uid":"'$RANDOM'"},"linux":{"cgroup_parent":"/system.slice"}}' >/run/p.json
+				echo '{"metadata":{"name":"c"},"image":{"image":"'$ref'"},"command":["true"],"log_path":"c.log"}' >/run/c.json
+				echo '{"metadata":{"name":"p","namespace":"n","uid":"'$RANDOM'"},"log_directory":"/var/tmp/'$RANDOM'","linux":{"cgroup_parent":"/system.slice"}}' >/run/p.json
 				crictl run --no-pull /run/c.json /run/p.json; done`)
 			return err
 		})
