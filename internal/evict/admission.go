@@ -109,7 +109,6 @@ func (a *Admission) noting(sandbox bool, refuses func(admission.Pod) string) fun
 // Holds are the pods that were refused and would be refused again, by name.
 func (a *Admission) Holds() (out []assessment.Hold) {
 	s, now, pods := a.loop.Status(), time.Now(), sync.OnceValue(a.pods.kubernetes.Pods)
-	const hasNoOtherNode = true // or else it would not have been refused
 	for key := range a.waiting.Range {
 		r := key.(refusal) //nolint:errcheck // there are no other keys
 		h := assessment.Hold{Pod: assessment.Pod{Namespace: r.pod.Namespace, Name: r.pod.Name, UID: r.pod.UID}}
@@ -117,8 +116,8 @@ func (a *Admission) Holds() (out []assessment.Hold) {
 			if h.Why = noContainer(*p, pods(), r.pod, now); h.Why != "" {
 				h.Until = p.Hard()[0].HardUntil
 			}
-		} else if bar := barred(s.Config, s.Engine, pods(), r.pod, hasNoOtherNode, now); bar != nil && a.loop.MayAct() == nil {
-			h.Until, h.Why = bar.Until, a.holdReason(*bar)
+		} else if _, hold := ownersHold(s.Config, s.Engine, pods(), r.pod, now); hold != nil && a.loop.MayAct() == nil {
+			h.Until, h.Why = hold.Until, a.holdReason(*hold)
 		}
 		if h.Why == "" {
 			a.waiting.Delete(key)

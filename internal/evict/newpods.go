@@ -16,17 +16,15 @@ const (
 	watchLag = time.Second
 	// startLag is how long after cleave's start a sandbox waits for the saved holds to become known.
 	startLag = 5 * time.Second
+	// pollInterval is the pause between two looks during these waits.
+	pollInterval = 20 * time.Millisecond
 	// creationSlack allows for a pod's time of creation, which has whole seconds and is by another clock.
 	creationSlack = 2 * time.Second
 )
 
 // awaitHolds delays a sandbox that comes in cleave's first moments, so that a restart lifts no hold.
 func (a *Admission) awaitHolds(admission.Pod) (refusal string) {
-	tick := time.NewTicker(startLag / 100)
-	defer tick.Stop()
-	for time.Since(a.startedAt) < startLag && !a.knowsHolds() {
-		<-tick.C
-	}
+	poll(startLag-time.Since(a.startedAt), a.knowsHolds)
 	return ""
 }
 
@@ -52,15 +50,18 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	}
 	view := viewWith(pod, a.pods.kubernetes.Pods)
 	s, now := a.loop.Status(), time.Now()
+	known, hold := ownersHold(s.Config, s.Engine, view, pod, now)
+	if hold == nil {
+		return ""
+	}
 	observed, _ := a.loop.observedPod(pod.UID)
-	bar := barred(s.Config, s.Engine, view, pod, observed.Pinned, now)
-	if bar == nil {
+	if !hasNoOtherNode(known, observed, startOfHold(s.Config, *hold)) {
 		return ""
 	}
 	if !observed.Pinned {
 		a.pods.diverter.offerAgain(view, pod)
 	}
-	return a.holdReason(*bar)
+	return a.holdReason(*hold)
 }
 
 // sendsBack says why a pod goes back to the scheduler instead of starting, "" if it does not.
@@ -81,40 +82,44 @@ func (a *Admission) holdReason(bar engine.Bar) string {
 }
 
 // viewWith returns the first view that has the pod, or the one after watchLag.
-func viewWith(pod admission.Pod, current func() kube.View) kube.View {
-	tick := time.NewTicker(watchLag / 50)
-	defer tick.Stop()
-	for began := time.Now(); ; <-tick.C {
-		view := current()
-		_, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-		if ok || view.StaticName(pod.Namespace, pod.Name) || time.Since(began) >= watchLag {
-			return view
-		}
+func viewWith(pod admission.Pod, current func() kube.View) (view kube.View) {
+	poll(watchLag, func() bool {
+		view = current()
+		_, isKnown := view.Pod(pod.UID, pod.Namespace, pod.Name)
+		return isKnown || view.StaticName(pod.Namespace, pod.Name)
+	})
+	return view
+}
+
+// poll returns when done is true, or when limit has passed. It asks at least once.
+func poll(limit time.Duration, done func() bool) {
+	deadline := time.Now().Add(limit)
+	for !done() && time.Now().Before(deadline) {
+		time.Sleep(pollInterval)
 	}
 }
 
-// barred finds the time before which a pod may not start; nil if it may, also if that is uncertain. hasNoOtherNode says
-// that more than its specification ties the pod to this node, such as a local volume.
-func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, hasNoOtherNode bool, now time.Time) *engine.Bar {
+// ownersHold returns a pending pod and the hold on its owner. The hold is nil if there is none, or if that is uncertain.
+func ownersHold(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) (*kube.Pod, *engine.Bar) {
 	known := pending(view, pod, now)
 	if known == nil {
-		return nil
+		return nil, nil
 	}
-	hold := by.TurnedAway(state, known.Owner, now)
-	if hold == nil {
-		return nil
-	}
-	// The scheduler does not know of a hold, so a pod that another node might take is not held.
-	evictedAt := hold.Until.Add(-min(by.TransitionPeriod, time.Hour))
-	if hasNoOtherNode || known.Pinned || foundNoOtherNode(known, evictedAt) {
-		return hold
-	}
-	return nil
+	return known, by.TurnedAway(state, known.Owner, now)
 }
 
-// foundNoOtherNode reports whether a pod has come after an eviction, and has waited for a node. Another node may still turn up,
-// so this counts only for a pod that can go back to the scheduler at no cost.
-func foundNoOtherNode(pod *kube.Pod, evictedAt time.Time) bool {
+// startOfHold returns the time of the eviction with which a hold began.
+func startOfHold(by engine.Config, hold engine.Bar) time.Time {
+	return hold.Until.Add(-min(by.TransitionPeriod, time.Hour))
+}
+
+// hasNoOtherNode reports whether a pod is pinned, or has come after an eviction and has waited for a node. Only such a pod is held,
+// since the scheduler does not know of holds. Another node may still turn up, so a wait counts only for a pod that can go back at no cost.
+func hasNoOtherNode(pod *kube.Pod, observed engine.Pod, evictedAt time.Time) bool {
+	// Only the controller's observation shows a local volume.
+	if pod.Pinned || observed.Pinned {
+		return true
+	}
 	mayGoBack := pod.ReplacedForFree() && !pod.ToleratesDiskPressure
 	return mayGoBack && pod.WaitedForNodeSince.After(evictedAt.Add(-creationSlack))
 }

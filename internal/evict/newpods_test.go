@@ -58,12 +58,14 @@ func TestWhoIsTurnedAway(t *testing.T) {
 			}
 			at := now.Add(tc.later)
 			view := kube.Merge(kube.Snapshot{Source: "test", AsOf: at.Add(-tc.seen), Pods: []*kube.Pod{&pod}})
-			hasLocalVolume := pod.Claims[kube.MountPoint{}] == "local"
-			if bar := barred(by, state, view, admission.Pod{UID: "1", Namespace: "shop", Name: "web-2"}, hasLocalVolume, at); (bar != nil) != tc.want {
-				t.Errorf("barred by %+v", bar)
+			observed := engine.Pod{Pinned: pod.Claims[kube.MountPoint{}] == "local"}
+			known, hold := ownersHold(by, state, view, admission.Pod{UID: "1", Namespace: "shop", Name: "web-2"}, at)
+			isHeld := hold != nil && hasNoOtherNode(known, observed, startOfHold(by, *hold))
+			if isHeld != tc.want {
+				t.Errorf("held is %t, with the owner's hold %+v", isHeld, hold)
 			}
-			if bar := barred(by, state, view, admission.Pod{UID: "9", Namespace: "shop", Name: "other"}, true, at); bar != nil {
-				t.Errorf("one that is not known is barred by %+v", bar)
+			if _, hold := ownersHold(by, state, view, admission.Pod{UID: "9", Namespace: "shop", Name: "other"}, at); hold != nil {
+				t.Errorf("a pod that is not known has the hold %+v", hold)
 			}
 		})
 	}
