@@ -57,7 +57,10 @@ func (n *node) move(p *pod, img *image, tooLarge bool) {
 	moves := slices.DeleteFunc(n.spare.moves[img], func(at int64) bool { return n.now-at >= ticks(policy.MovesCountFor) })
 	n.spare.moves[img] = moves
 	facts := policy.RefusedPod{Controller: controllerOf(p), TooLarge: tooLarge && p.refused, Moves: len(moves)}
-	facts.WasHere = len(moves) > 0 && p.arrived <= moves[len(moves)-1]
+	if len(moves) > 0 {
+		last := moves[len(moves)-1]
+		facts.WasHere = p.arrived <= last && n.now-last < ticks(policy.SameMoveWithin)
+	}
 	p.refused = true
 	pressure, ok := policy.Move(facts)
 	if !ok {

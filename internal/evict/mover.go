@@ -23,8 +23,6 @@ import (
 const (
 	// retryAfter tells the kubelet's retry of a pull from the pull for a pod's next container.
 	retryAfter = 5 * time.Second
-	// sameMoveWithin is how long the other pods that wait for an image may take to follow the first: one retry each.
-	sameMoveWithin = 30 * time.Second
 	// sendBackTimeout bounds the wait for the taint, and the call to the API server.
 	sendBackTimeout = 5 * time.Second
 )
@@ -122,7 +120,7 @@ func (m *Mover) consider(ctx context.Context, r pullroom.Refusal) {
 	facts.TooLarge = m.isRetry(pod) && r.Need > r.Room
 	if len(moves) > 0 {
 		last := moves[len(moves)-1]
-		facts.WasHere = has(last.pods, pod) && time.Since(last.at) < sameMoveWithin
+		facts.WasHere = has(last.pods, pod) && time.Since(last.at) < policy.SameMoveWithin
 	}
 	pressure, ok := policy.Move(facts)
 	if !ok || m.pinned(pod.UID) {

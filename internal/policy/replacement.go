@@ -36,6 +36,9 @@ const HeldBeforeMove = time.Minute
 // MovesCountFor is how long a move counts towards the limit of its image.
 const MovesCountFor = 5 * time.Minute
 
+// SameMoveWithin is how long the other pods that wait for an image may take to follow the first: one retry each.
+const SameMoveWithin = 30 * time.Second
+
 // mostMoves lets a pod go back and forth between several nodes without room, until all of them report pressure at the same
 // moment and the scheduler turns to another.
 const mostMoves = 5
@@ -49,7 +52,7 @@ type RefusedPod struct {
 	TooLarge bool
 	// Moves counts the moves from this node for the same image within [MovesCountFor].
 	Moves int
-	// WasHere says that the pod was on the node at the last of them. It goes with that move, and does not count.
+	// WasHere says that the pod was on the node at the last of them, within [SameMoveWithin]. It goes with that move, and does not count.
 	WasHere bool
 }
 
