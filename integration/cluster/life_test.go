@@ -173,8 +173,8 @@ func (n lifeNode) fillImageDisk() (harm []string) {
 		dd if=/dev/zero of=/disks/a/ballast bs=$block oflag=append conv=notrunc,fsync status=none 2>/dev/null || true; done; `
 	n.leave("/disks/a", 8)
 	for _, step := range [][2]string{
-		{"a container is not created", `echo '{"metadata":{"name":"c"},"image":{"image":"` + kubeadm.Busybox + `"},"command":["true"]}' >/run/c.json
-			echo '{"metadata":{"name":"p","namespace":"n","uid":"u"},"linux":{"cgroup_parent":"/system.slice"}}' >/run/p.json; crictl run /run/c.json /run/p.json`},
+		{"a container is not created", `echo '{"metadata":{"name":"c"},"image":{"image":"` + kubeadm.Busybox + `"},"command":["true"],"log_path":"c.log"}' >/run/c.json
+			echo '{"metadata":{"name":"p","namespace":"n","uid":"u"},"log_directory":"/var/tmp/p","linux":{"cgroup_parent":"/system.slice"}}' >/run/p.json; crictl run /run/c.json /run/p.json`},
 		{"pods do not stop", "crictl stopp $(crictl pods -q)"},
 		{"pods are not removed", "crictl rmp -a"},
 		{"images are not deleted", "crictl rmi $(crictl images | awk '/release/ {print $3}')"},
