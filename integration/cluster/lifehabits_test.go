@@ -74,6 +74,10 @@ func (f form) imageDisk() string {
 	return "/disks/a"
 }
 
+// oldEnough is after how long a pulled image may be deleted. imageMinimumGCAge, 2 min, counts from the first listing that has
+// the image, and cleave lists every 60 to 70 s.
+const oldEnough = 200 * time.Second
+
 // fillWithImages takes the disk of images a little below the kubelet's threshold, with unused images that are old enough to go.
 func (n lifeNode) fillWithImages(unused []string) []string {
 	for _, ref := range unused {
@@ -83,13 +87,15 @@ func (n lifeNode) fillWithImages(unused []string) []string {
 		n.sh(`socket=/run/crio/crio.sock; test -S $socket || socket=/run/cleave/cleave.sock
 			test $(crictl -r unix://$socket -i unix://$socket imagefsinfo | grep mountpoint | sort -u | wc -l) = 2`)
 	}
-	// imageMinimumGCAge counts from when they were first seen, and a running kubelet looks only every five minutes.
-	n.sh("systemctl restart kubelet")
-	<-time.After(150 * time.Second)
+	n.sh("systemctl restart kubelet") // a running kubelet lists images only every five minutes
+	<-time.After(oldEnough)
 	disk := n.form.imageDisk()
 	n.sh("crictl images | grep release")
 	n.leave(disk, n.mib("size", disk)*14/100)
 	harm := n.harmUnlessSoon(patience, "! crictl images | grep release", "unused images stay")
+	if harm != nil {
+		n.t.Log(n.out("df " + disk + "; journalctl -u cleave -n 50"))
+	}
 	<-time.After(20 * time.Second)
 	n.sh("rm " + disk + "/ballast")
 	return append(harm, n.harmed(bystanders...)...)
