@@ -94,8 +94,10 @@ func viewWith(pod admission.Pod, current func() kube.View) (view kube.View) {
 // poll returns when done is true, or when limit has passed. It asks at least once.
 func poll(limit time.Duration, done func() bool) {
 	deadline := time.Now().Add(limit)
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
 	for !done() && time.Now().Before(deadline) {
-		time.Sleep(pollInterval)
+		<-tick.C
 	}
 }
 
