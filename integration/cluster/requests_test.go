@@ -87,7 +87,7 @@ func (f *sizedFleet) hostTakesRoom() {
 		f.t.Error("it warns of a disk that has room")
 	}
 	for _, n := range f.nodes {
-		_, err := n.Shell(f.t.Context(), "fallocate -l $(($(df -m --output=avail / | tail -n 1) - 700))M /var/backup")
+		_, err := n.Shell(f.t.Context(), "fallocate -l $(($(df -m --output=avail / | tail -n 1) - 1300))M /var/backup")
 		must(f.t, err)
 	}
 	f.await("cleave finds too little room", warns)
@@ -127,7 +127,7 @@ func newSizedFleet(t *testing.T) *sizedFleet {
 	all.Go(func() error { return (&stage{testbed: f.testbed, cleave: cleave}).pushCleave(ctx) })
 	for i, name := range []string{"a", "b"} {
 		all.Go(func() (err error) {
-			f.nodes[i], err = f.Join(ctx, kubeadm.NodeOptions{Name: name, RootBytes: 4 << 30})
+			f.nodes[i], err = f.Join(ctx, kubeadm.NodeOptions{Name: name, RootBytes: 8 << 30})
 			return err
 		})
 	}

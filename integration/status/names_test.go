@@ -1,9 +1,11 @@
 package status
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/assessment/sizing"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/ranking"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -71,8 +74,22 @@ func TestManySmallOwners(t *testing.T) {
 		`  4 finished pods 120\.\dMi, 3 pods shop/web-\* 90\.\dMi, images \S+ \(5[67]\.\dMi unused\)\n`)
 	s, err := n.Cleave.Status(t.Context())
 	testnode.Must(t, err)
-	if pods := slices.DeleteFunc(s.Holders, func(h nodestate.Holder) bool { return h.UID == "" }); len(pods) != 8 {
-		t.Errorf("holders does not have each pod: %+v", pods)
+	pods := slices.DeleteFunc(s.Holders, func(h nodestate.Holder) bool { return h.UID == "" })
+	if len(pods) != 8 {
+		t.Fatalf("holders does not have each pod: %+v", pods)
+	}
+
+	// The room for requests has the unused images, and not those of the pods.
+	var usage sizing.NodeUsage
+	control := api.Socket(n.Cleave.Config().Control.Endpoint.Path())
+	testnode.Must(t, control.Ask(t.Context(), "ask for the room", http.MethodGet, api.PeaksPath, nil, &usage))
+	space := s.Assessment.Get(pods[0].Device, false)
+	forImages := *cmp.Or(usage.RoomBytes, new(int64)) - int64(space.Available) + int64(space.Line)
+	for _, p := range pods {
+		forImages -= int64(p.Bytes)
+	}
+	if forImages < 56<<20 || forImages >= 58<<20 {
+		t.Errorf("the room counts %d KiB of images, want the unused 56 to 57 MiB", forImages>>10)
 	}
 	n.saysAlone(t, "du "+n.Disks["node"].Path(), works, `\n40\.0Mi +1 +\S+/index  \(pod shop/db\)\n`)
 }

@@ -3,6 +3,7 @@ package inspect
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment/sizing"
@@ -31,15 +32,18 @@ func (in *Inspector) peakUsage(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := sizing.NodeUsage{Workloads: store.Usage(), RoomBytes: in.roomForPods(in.node.State())}
+	out := sizing.NodeUsage{Workloads: store.Usage(), RoomBytes: in.roomForPods(ctx, in.node.State())}
 	if k := in.node.Settings(); k != nil {
 		out.LogBytes = sizing.LogBytes(k.ContainerLogMaxSize.Value, k.ContainerLogMaxFiles.Value)
 	}
 	return out, nil
 }
 
+// unusedImagesWithin is how long the answer about peaks waits for containerd.
+const unusedImagesWithin = 2 * time.Second
+
 // roomForPods is [sizing.NodeUsage.RoomBytes].
-func (in *Inspector) roomForPods(state *node.State) *int64 {
+func (in *Inspector) roomForPods(ctx context.Context, state *node.State) *int64 {
 	disks, holders := state.Disks(), state.Holders()
 	i := slices.IndexFunc(disks, func(d node.Disk) bool {
 		return slices.Contains(d.Roles, fsstats.NodeFS) && slices.Contains(d.Roles, fsstats.ContainerFS)
@@ -50,10 +54,21 @@ func (in *Inspector) roomForPods(state *node.State) *int64 {
 	device := disks[i].Device.String()
 	space := in.lines(state).Get(device, false)
 	room := clamp.Int64(space.Available) - clamp.Int64(space.Line)
+	var images int64
 	for _, h := range holders {
-		if h.Device == device && (h.UID != "" || h.Name == node.HolderImages) {
+		switch {
+		case h.Device != device:
+		case h.UID != "":
 			room += clamp.Int64(h.Bytes)
+		case h.Name == node.HolderImages:
+			images += clamp.Int64(h.Bytes)
 		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, unusedImagesWithin)
+	defer cancel()
+	if unused, isKnown := in.images.UnusedBytes(ctx, device); isKnown {
+		images = min(images, unused)
+	}
+	room += images
 	return &room
 }

@@ -84,6 +84,18 @@ type Advice struct {
 	Notes   []string       `json:"notes,omitempty"`
 }
 
+// hasValuesToSet reports whether the cluster has room for the changes, and the advice says how to make them.
+func (a Advice) hasValuesToSet() bool { return a.Patch != nil || a.PodSpec != nil }
+
+// reliesOnRequest reports whether the workload was evicted, and its present or advised request is to prevent the next eviction.
+func (a Advice) reliesOnRequest() bool {
+	if a.Critical || !slices.Contains(a.LowerBound, Evicted) {
+		return false
+	}
+	needsNoChange := a.Changes == "" && a.NoPatch == ""
+	return needsNoChange || a.hasValuesToSet()
+}
+
 // planner counts the room that its earlier advice takes.
 type planner struct {
 	*Cluster
@@ -124,8 +136,14 @@ func Advise(c *Cluster, o Options) []Advice {
 		for _, w := range workloads {
 			a := p.advise(w, pods[w])
 			out = append(out, a)
-			if a.Patch != nil || a.PodSpec != nil {
+			if a.hasValuesToSet() {
 				patches++
+			}
+		}
+		// Only now is it known what all the patches add up to on each node.
+		for i, w := range workloads {
+			if out[i].reliesOnRequest() {
+				out[i].Notes = append(out[i].Notes, p.overpromised(w, p.requested)...)
 			}
 		}
 		return out, patches
@@ -207,11 +225,7 @@ func (p *planner) propose(a Advice, w *workload, pod *nextPod, t target) (_ Advi
 		a.FitsNoNode, a.NoPatch = true, why
 		return a, false
 	}
-	evicted := slices.Contains(a.LowerBound, Evicted)
 	if a.Changes == "" {
-		if evicted {
-			a.Notes = append(a.Notes, p.overpromised(w, nodes, p.requested)...)
-		}
 		return a, true
 	}
 	overQuota, quota := p.overQuota(w, sized, p.quotas[w.namespace])
@@ -241,9 +255,6 @@ func (p *planner) propose(a Advice, w *workload, pod *nextPod, t target) (_ Advi
 		a.Notes = append(a.Notes, w.rolloutRisks(nodes)...)
 	}
 	p.requested, p.quotas[w.namespace] = requested, quota
-	if evicted {
-		a.Notes = append(a.Notes, p.overpromised(w, nodes, requested)...)
-	}
 	return a, true
 }
 

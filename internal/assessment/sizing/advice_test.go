@@ -210,6 +210,44 @@ func TestAdvice(t *testing.T) {
 	}
 }
 
+// Each of two patches fits the disk of node a, and an empty node b has room too. But both pods are on a, and are likely to return there.
+func TestPatchesThatAddUp(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name    string
+		roomMiB int64
+		warns   bool
+	}{
+		{name: "beyond the disk", roomMiB: 250, warns: true},
+		{name: "within the disk", roomMiB: 260},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			c := shop(t, "", "")
+			decode(t, `
+nodes: [{}, {metadata: {name: b}, status: {allocatable: {ES: 1000Mi}}}]
+controllers: [{}, {kind: StatefulSet, metadata: {namespace: shop, name: db}, spec: {template: {spec: {containers: [{name: app}]}}}}]`, &loosely{c})
+			var db podusage.Object
+			decode(t, "{metadata: {namespace: shop, name: db-0, ownerReferences: [{kind: StatefulSet, name: db, controller: true}]}, spec: {nodeName: a, containers: [{name: app}]}}", &db)
+			c.Pods = append(c.Pods, db)
+			evicted := week(100)
+			evicted.EvictedAt = evicted.LastSeen
+			c.Usage["a"] = NodeUsage{RoomBytes: new(tc.roomMiB * mib), Workloads: map[string]Usage{web: evicted, "StatefulSet shop/db": week(80)}}
+
+			all := Advise(c, Options{MinObserved: Typical})
+			if len(all) != 2 || all[0].Name != "web" {
+				t.Fatalf("want web, then db: %+v", all)
+			}
+			if all[0].Patch == nil || all[1].Patch == nil {
+				t.Errorf("want two patches: %+v", all)
+			}
+			if warns := strings.Contains(strings.Join(all[0].Notes, ""), "on a, where they would add up to 256.0Mi"); warns != tc.warns {
+				t.Errorf("the notes of web are %q", all[0].Notes)
+			}
+		})
+	}
+}
+
 // randomPod returns a spec, with any mix of requests and limits.
 func randomPod(r *rand.Rand) (spec corev1.PodSpec) {
 	for i := range 1 + r.IntN(4) {

@@ -35,15 +35,15 @@ func (c *Cluster) overfills(w *workload, need int64, nodes []*corev1.Node) strin
 		return ""
 	}
 	largest := slices.MaxFunc(nodes, func(a, b *corev1.Node) int { return cmp.Compare(c.room(a), c.room(b)) })
-	return fmt.Sprintf("the disks have room for %d of its %d pods of %s: beside the host's own data the largest, on %s, has %s. Free space there, or move its data to a PersistentVolumeClaim",
+	return fmt.Sprintf("the disks have room for %d of its %d pods of %s: beside the host's own data and the images in use, the largest, on %s, has %s. Free space there, or move its data to a PersistentVolumeClaim",
 		pods, w.replicas(), size(need), termtext.Name(largest.Name), size(c.room(largest)))
 }
 
 // overpromised names a node on which a workload was measured, and which has less room than is requested there.
-func (c *Cluster) overpromised(w *workload, nodes []*corev1.Node, requested map[string]int64) (notes []string) {
-	for _, n := range nodes {
+func (c *Cluster) overpromised(w *workload, requested map[string]int64) (notes []string) {
+	for _, n := range c.nodesFor(w) {
 		if w.nodes[n.Name] && requested[n.Name] > c.room(n) {
-			return []string{fmt.Sprintf("requests can't protect it on %s, where they add up to %s, and the disk has %s beside the host's own data. Free space there, or reserve the difference with the kubelet's systemReserved",
+			return []string{fmt.Sprintf("requests can't protect it on %s, where they would add up to %s, and the disk has %s beside the host's own data and the images in use. Free space there, or reserve the difference with the kubelet's systemReserved",
 				termtext.Name(n.Name), size(requested[n.Name]), size(c.room(n)))}
 		}
 	}
@@ -118,24 +118,29 @@ func tooLarge(request int64, nodes []*corev1.Node) string {
 
 // place replaces a workload's pods, one by one, with pods of a new request, and returns what is then requested of each
 // node. A pod without room would stay Pending, or preempt others. nodes is not empty.
+//
+// The scheduler only filters by ephemeral storage, and scores by what has put the old pod where it is, such as affinities and
+// images. So a new pod is expected on the old pod's node if Allocatable allows that.
 func (w *workload) place(request int64, nodes []*corev1.Node, requested map[string]int64) (why string, after map[string]int64) {
 	after = maps.Clone(requested)
 	free := func(n *corev1.Node) int64 { return allocatable(n) - after[n.Name] }
 	old := w.running()
 	for i := range w.replicas() {
-		choice, from, freed := nodes, "", int64(0)
+		from, freed, isPinned := "", int64(0), false
 		if i < len(old) {
-			from, freed = old[i].Spec.NodeName, RequestOf(old[i])
+			from = old[i].Spec.NodeName
+			freed = RequestOf(old[i])
 			// A claim may be local, or bound to a zone.
-			pinned := w.kind == "DaemonSet" || slices.ContainsFunc(old[i].Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
-			if at := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name == from }); pinned && at >= 0 {
-				choice = nodes[at : at+1]
-			}
+			isPinned = w.kind == "DaemonSet" || slices.ContainsFunc(old[i].Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
 		}
 		if !w.surges() {
 			after[from], freed = after[from]-freed, 0
 		}
-		best := slices.MaxFunc(choice, func(a, b *corev1.Node) int { return cmp.Compare(free(a), free(b)) })
+		best := slices.MaxFunc(nodes, func(a, b *corev1.Node) int { return cmp.Compare(free(a), free(b)) })
+		at := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name == from })
+		if at >= 0 && (isPinned || free(nodes[at]) >= request) {
+			best = nodes[at]
+		}
 		if free(best) < request {
 			why = fmt.Sprintf("pod %d of %d would find no room for a request of %s: %s has %s left", i+1, w.replicas(), size(request), termtext.Name(best.Name), size(free(best)))
 			if freed > 0 {

@@ -15,8 +15,9 @@ import (
 type NodeUsage struct {
 	// LogBytes is what the kubelet keeps of one container's log; 0 if that is unknown or unbounded.
 	LogBytes int64 `json:"logBytes,omitempty"`
-	// RoomBytes is the most that its pods can have together before the kubelet evicts, if all images were deleted. Unlike
-	// Allocatable it leaves out the host's own data. It is nil if that is unknown, or if their data is on several disks.
+	// RoomBytes is the most that its pods can have together before the kubelet evicts, if the unused images were deleted. Where
+	// those are unknown, all images count. Unlike Allocatable it leaves out the host's own data. It is nil if that is unknown, or
+	// if their data is on several disks.
 	RoomBytes *int64 `json:"roomBytes,omitempty"`
 	// Present says that the node has no cleave, and only one measurement of each pod, under a name such as "Pod shop/web-0".
 	Present bool `json:"-"`

@@ -57,6 +57,8 @@ type Images struct {
 	OnlyReported bool `json:"onlyReported,omitempty"`
 	// Problems say what is missing in the figures.
 	Problems []string `json:"problems,omitempty"`
+	// Unused is what the images without users would free together. Only [Sizes] has it.
+	Unused inventory.Amount `json:"-"`
 }
 
 // Holding is what a namespace or a lease takes.

@@ -49,8 +49,26 @@ func listImages(store *snapshot.Cache) func(context.Context) (Images, error) {
 		if err != nil {
 			return Images{}, err
 		}
-		return ImagesOf(p), nil
+		var unused []inventory.Key
+		for i := range p.Images {
+			if image := &p.Images[i]; len(image.Users) == 0 && !image.Pinned {
+				unused = append(unused, image.Key)
+			}
+		}
+		list := ImagesOf(p)
+		list.Unused = p.Freed(unused...)
+		return list, nil
 	}
+}
+
+// UnusedBytes is what the images without users would free together on a device. It waits for containerd.
+func (s *Sizes) UnusedBytes(ctx context.Context, device string) (_ int64, isKnown bool) {
+	list, err := s.list(ctx)
+	if err != nil {
+		s.log.Debug("computing the bytes of unused images failed", zap.Error(err))
+		return 0, false
+	}
+	return list.Unused.On(device).Bytes, list.Unused.Unknown == 0
 }
 
 // Images are the images with the most exclusive bytes, largest first; nil before they are known. It

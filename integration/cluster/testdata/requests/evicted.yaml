@@ -35,7 +35,7 @@ spec:
           args:
             - |
               PATH=/usr/bin:$PATH
-              mkdir /tmp/www; truncate -s 1500M /tmp/www/file; httpd -p 127.0.0.1:8080 -h /tmp/www
+              mkdir /tmp/www; truncate -s 3300M /tmp/www/file; httpd -p 127.0.0.1:8080 -h /tmp/www
               sleep 15
               aria2c --quiet --async-dns=false --file-allocation=falloc --max-download-limit=100K --dir /data http://127.0.0.1:8080/file &
               until [ -s /data/file ]; do sleep 1; done
@@ -65,7 +65,7 @@ spec:
           args:
             - |
               PATH=/usr/bin:$PATH
-              mkdir /tmp/www; truncate -s 1500M /tmp/www/file; httpd -p 127.0.0.1:8080 -h /tmp/www
+              mkdir /tmp/www; truncate -s 3300M /tmp/www/file; httpd -p 127.0.0.1:8080 -h /tmp/www
               sleep 15
               aria2c --quiet --async-dns=false --file-allocation=falloc --max-download-limit=100K --dir /data http://127.0.0.1:8080/file &
               until [ -s /data/file ]; do sleep 1; done
