@@ -71,10 +71,10 @@ func Lasting(device, command, text string) finding.Step {
 }
 
 // withoutPods returns a command that removes the node's pods, and then runs others. containerd and the kubelet are started
-// again even if one of them fails.
+// again even if one of them fails, and the exit code is then that of the failure.
 func withoutPods(commands ...string) string {
 	all := append([]string{"systemctl stop kubelet", "crictl -t 1m rmp -fa"}, commands...)
-	return strings.Join(all, " && ") + "; systemctl start containerd kubelet"
+	return "(" + strings.Join(all, " && ") + "; code=$?; systemctl start containerd kubelet && exit $code)"
 }
 
 // roomToStopPods is what containerd's disk must have available for a command of [withoutPods].

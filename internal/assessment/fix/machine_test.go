@@ -1,6 +1,7 @@
 package fix
 
 import (
+	"os/exec"
 	"regexp"
 	"testing"
 
@@ -79,6 +80,25 @@ func TestForStore(t *testing.T) {
 			}
 			if !regexp.MustCompile(tc.want).MatchString(got) || hasCommand != tc.hasCommand {
 				t.Errorf("got %q, want %s, with a command: %v", got, tc.want, tc.hasCommand)
+			}
+		})
+	}
+}
+
+func TestWithoutPods(t *testing.T) {
+	t.Parallel()
+	const standIns = `crictl() { :; }; systemctl() { echo "$1"; test "$1" != "$refused"; }; `
+	for _, tc := range []struct{ name, command, refused, want string }{
+		{name: "all works", command: "echo work", want: "stop\nwork\nstart\ncode 0\n"},
+		{name: "a command fails", command: "(exit 3)", want: "stop\nstart\ncode 3\n"},
+		{name: "the start fails", command: "echo work", refused: "start", want: "stop\nwork\nstart\ncode 1\n"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			script := standIns + "refused=" + tc.refused + "; " + withoutPods(tc.command) + "; echo code $?"
+			out, err := exec.CommandContext(t.Context(), "sh", "-c", script).CombinedOutput()
+			if err != nil || string(out) != tc.want {
+				t.Errorf("got %q, %v, want %q", out, err, tc.want)
 			}
 		})
 	}
