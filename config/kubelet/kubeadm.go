@@ -56,7 +56,7 @@ func Kubeadm(s Settings, f Facts) doctor.Result {
 	switch {
 	case f.Kubeadm && f.kubeadmErr != nil:
 		return doctor.Warned(fmt.Sprintf("can't tell which endpoint its next upgrade gives the kubelet: read %s: %s", kubeadmInstanceFile, strict.Shown(f.kubeadmErr.Error())),
-			"correct that file; its containerRuntimeEndpoint should be "+strict.Shown(endpoint))
+			"check that file; its containerRuntimeEndpoint should be "+strict.Shown(endpoint))
 	case f.Kubeadm && upgradeChangesEndpoint(s, f):
 		return doctor.Warned(fmt.Sprintf("its next upgrade changes the kubelet's endpoint from %s to %s", strict.Shown(endpoint), strict.Shown(f.kubeadmEndpoint)),
 			fmt.Sprintf("to keep the endpoint, set containerRuntimeEndpoint to %s in %s", strict.Shown(endpoint), kubeadmInstanceFile))

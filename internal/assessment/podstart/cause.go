@@ -69,6 +69,8 @@ var causes = [...]struct {
 	{Store, anyStage, regexp.MustCompile(`(?i)content digest \S+ not found|blob \S+ expected at|blob not found|snapshot \S+ (does not exist|already exists)|` +
 		`missing parent|/snapshots/\d+\S*: no such file`)},
 	{Image, anyStage, regexp.MustCompile(`(?i)exec format error|failed to extract layer|wrong diff id`)},
+	// containerd runs that program for its default profile, whatever the pod asks for.
+	{Unknown, anyStage, regexp.MustCompile(`apparmor_parser|load apparmor profile`)},
 	{SandboxImage, sandboxStage, regexp.MustCompile(`(?i)failed to get sandbox image|failed to pull`)},
 	{Specification, sandboxStage, regexp.MustCompile(`(?i)no runtime for|/proc/sys/|seccomp|apparmor|sethostname|FQDN|file name too long|bandwidth annotations|` +
 		`memory limit too low|memory cgroup|/sys/fs/cgroup/memory/|user ?namespace|userns|idmap`)},
