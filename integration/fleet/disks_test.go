@@ -33,7 +33,7 @@ func TestDisks(t *testing.T) {
 		return ids
 	}
 	before := running(t)
-	const containers, moved = "/var/lib/cleave-containers", "findmnt /var/lib/containerd/io.containerd.content.v1.content"
+	const moved = "findmnt /var/lib/containerd/io.containerd.content.v1.content"
 	// change sets values, and waits until each of some nodes has them.
 	changes := 0
 	change := func(t *testing.T, version, values string, on ...*node) {
@@ -48,7 +48,7 @@ func TestDisks(t *testing.T) {
 		t.Helper()
 		for _, n := range on {
 			n.sh(t, kubeletUsesCleave+"\n"+moved+"; grep -x 'mode: "+mode+"' /etc/cleave/config.yaml; cleave doctor >/tmp/doctor || { cat /tmp/doctor; false; }; ! grep 'two disks' /tmp/doctor")
-			r.startsPod(t, n, containers)
+			r.startsPod(t, n, splitContainers)
 			if mode == "crio" {
 				r.seesTwoDisks(t, n, 2)
 				n.sh(t, "cleave status --all | grep 'corrects evictions'")

@@ -48,7 +48,7 @@ func TestInterrupted(t *testing.T) {
 		n.sh(t, "ctr -n k8s.io images import --base-name="+repository+" /image.tar")
 		n.until(t, "the install is complete", "test -d /var/lib/cleave/rollout/current")
 		r.rolledOut(t)
-		r.startsPod(t, n, "/var/lib/cleave-containers")
+		r.startsPod(t, n, splitContainers)
 	})
 	part(t, "containerd loses the snapshotter", func(t *testing.T) {
 		n.sh(t, "cp /etc/containerd/config.toml /run; sed -i /^imports/d /etc/containerd/config.toml; systemctl restart containerd")

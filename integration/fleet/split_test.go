@@ -23,6 +23,9 @@ const workloads = `
 
 const budget = `{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: web}, spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}}`
 
+// splitContainers is where a split node has its writable layers by default.
+const splitContainers = "/var/lib/cleave-containers"
+
 func sleeperOn(node string) string {
 	return fmt.Sprintf(`{nodeSelector: {kubernetes.io/hostname: %s}, terminationGracePeriodSeconds: 1, containers: [{name: app, image: %q, command: [sleep, "99999"]}]}`, node, kubeadm.Busybox)
 }
@@ -56,7 +59,6 @@ func TestSplit(t *testing.T) {
 		}
 	}
 	const sandboxes = "crictl pods --state ready --namespace '^(default|kube-system)$' --quiet | sort"
-	const containers = "/var/lib/cleave-containers"
 
 	part(t, "defaults", func(t *testing.T) {
 		set(t, "mode=cri")
@@ -74,7 +76,7 @@ func TestSplit(t *testing.T) {
 	part(t, "two disks in mode crio", func(t *testing.T) {
 		before := worker.sh(t, sandboxes)
 		set(t, "mode=crio,roots.images=/mnt/a")
-		works(t, containers, 2)
+		works(t, splitContainers, 2)
 		contains(t, r.kubectl(t, "get events -n cleave --field-selector reason=Done"), "older than the change", "default/bare", "kube-system/etcd-control-plane")
 		if now := worker.sh(t, sandboxes); now != before {
 			t.Errorf("pods were replaced without the value:\n%s\nand now\n%s", before, now)
@@ -87,7 +89,7 @@ func TestSplit(t *testing.T) {
 		for _, n := range nodes {
 			n.until(t, "the chart's pod is ready again", `crictl logs $(crictl ps --quiet --name rollout) | grep ^Done`)
 		}
-		works(t, containers, 2)
+		works(t, splitContainers, 2)
 	})
 	part(t, "other roots", func(t *testing.T) {
 		r.apply(t, budget)
@@ -102,13 +104,13 @@ func TestSplit(t *testing.T) {
 			t.Errorf("pods were replaced against the value or the budget:\n%s\nand now\n%s", before, now)
 		}
 		r.kubectl(t, "delete poddisruptionbudget web")
-		works(t, containers, 3)
+		works(t, splitContainers, 3)
 		worker.sh(t, `test "$(ls -A /mnt/a)" = lost+found`)
 	})
 	part(t, "mode cri replaces no pod", func(t *testing.T) {
 		before := nodes[0].sh(t, sandboxes) + worker.sh(t, sandboxes)
 		set(t, "mode=cri,roots.images=/mnt/b/cleave/images")
-		works(t, containers, 0)
+		works(t, splitContainers, 0)
 		if now := nodes[0].sh(t, sandboxes) + worker.sh(t, sandboxes); now != before {
 			t.Errorf("the pods were\n%s\nand are\n%s", before, now)
 		}
@@ -126,7 +128,7 @@ func TestSplit(t *testing.T) {
 		for _, n := range nodes {
 			r.startsPod(t, n, "/var/lib/containerd")
 			r.unchanged(t, n)
-			n.sh(t, `test "$(find /mnt/a /mnt/b -mindepth 1)" = /mnt/a/lost+found -a ! -e `+containers)
+			n.sh(t, `test "$(find /mnt/a /mnt/b -mindepth 1)" = /mnt/a/lost+found -a ! -e `+splitContainers)
 		}
 	})
 }
