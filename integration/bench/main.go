@@ -57,8 +57,6 @@ func run(ctx context.Context, args []string) error {
 		return benchPrune(ctx, *cleave)
 	case "fill":
 		return benchFill(ctx, *cleave, *also, *scale)
-	case "first-answer":
-		return benchFirstAnswer(ctx, *cleave, *scale, parts(*only, "ext4,xfs"))
 	case "walk":
 		return benchWalk(ctx, *cleave, *also, *scale, parts(*only, "ext4,xfs,ext4.aged,ext4.slow,xfs.slow"))
 	case "large-disk":
@@ -69,12 +67,10 @@ func run(ctx context.Context, args []string) error {
 		return serveTypedRelay(ctx, flags.Arg(1), flags.Arg(2))
 	case helperBytes:
 		return serveByteRelay(ctx, flags.Arg(1), flags.Arg(2))
-	case "least":
-		return serveLeast(ctx, flags.Arg(1), flags.Arg(2))
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, prune, fill, first-answer, walk or large-disk")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, prune, fill, walk or large-disk")
 	}
 }
 

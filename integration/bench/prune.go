@@ -1,22 +1,27 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/prometheus/procfs"
 	"golang.org/x/sync/errgroup"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/lib/process"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -220,8 +225,9 @@ func (n pruneNode) gain(ctx context.Context, program []string) (r pruned, _ erro
 		return r, err
 	}
 	began := time.Now()
-	run, err := watchRun(ctx, program)
-	for r.mostMiB = run.mostMiB; err == nil && (r.took == 0 || time.Since(began) < r.took+pruneSettled); err = pause(ctx, 10*time.Millisecond) {
+	out, mostMiB, err := watchRun(ctx, program)
+	r.mostMiB = mostMiB
+	for ; err == nil && (r.took == 0 || time.Since(began) < r.took+pruneSettled); err = pause(ctx, 10*time.Millisecond) {
 		if err := syscall.Statfs(n.disk.Path(), &now); err != nil {
 			return r, err
 		}
@@ -230,9 +236,38 @@ func (n pruneNode) gain(ctx context.Context, program []string) (r pruned, _ erro
 		}
 	}
 	if err == nil && r.gainedMiB < 1 {
-		err = fmt.Errorf("it has freed nothing:\n%s", run.out)
+		err = fmt.Errorf("it has freed nothing:\n%s", out)
 	}
 	return r, err
+}
+
+// watchRun runs a program. Its peak memory is polled: the kernel's count for a child begins at its parent's.
+func watchRun(ctx context.Context, args []string) (output string, mostMiB float64, _ error) {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	var out strings.Builder
+	cmd.Stdout = &out
+	cmd.Stderr = &out
+	if err := cmd.Start(); err != nil {
+		return "", 0, err
+	}
+	running, ended := context.WithCancel(ctx)
+	peak := make(chan float64)
+	go func() { // ends with the program
+		var most uint64
+		for pause(running, 20*time.Millisecond) == nil {
+			if status, err := process.Read(cmd.Process.Pid, procfs.Proc.NewStatus); err == nil {
+				most = cmp.Or(status.VmHWM, most)
+			}
+		}
+		peak <- float64(most) / (1 << 20)
+	}()
+	err := cmd.Wait()
+	ended()
+	mostMiB = <-peak
+	if err != nil {
+		return "", 0, fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out.String())
+	}
+	return out.String(), mostMiB, nil
 }
 
 // importedLeft lists the imported images that are left. It fails if one that is in use is gone.

@@ -1,10 +1,8 @@
 package cluster_test
 
 import (
-	"archive/tar"
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,16 +15,10 @@ import (
 	"github.com/cleave-cri/cleave/lab/wait"
 )
 
-// A job unpacks jobFiles into its writable layer, and ends after jobTime.
-const (
-	jobsAtOnce, jobFiles = 20, 20_000
-	jobTime              = 2 * time.Minute
-)
-
-func (c costCluster) createPod(ctx context.Context, n *costNode, name, ref string, command ...string) error {
+func (c costCluster) createPod(ctx context.Context, n *costNode, name string, command ...string) error {
 	return create(ctx, c.Client.CoreV1().Pods("default"), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: n.name + "-" + name}, Spec: corev1.PodSpec{
 		NodeName: n.name, HostNetwork: true, AutomountServiceAccountToken: new(false), RestartPolicy: corev1.RestartPolicyNever,
-		Containers: []corev1.Container{{Name: "main", Image: ref, Command: command}},
+		Containers: []corev1.Container{{Name: "main", Image: kubeadm.Busybox, Command: command}},
 	}})
 }
 
@@ -48,7 +40,7 @@ func (c costCluster) startPods(t *testing.T, nodes []*costNode, count int) {
 		to := min(from+atOnce, count)
 		onEach(t, nodes, func(n *costNode) error {
 			for i := from; i < to; i++ {
-				create := func() error { return c.createPod(ctx, n, fmt.Sprint("idle-", i), kubeadm.Busybox, "sleep", "86400") }
+				create := func() error { return c.createPod(ctx, n, fmt.Sprint("idle-", i), "sleep", "86400") }
 				if err := wait.Until(ctx, "a pod is created", create); err != nil {
 					return err
 				}
@@ -75,28 +67,9 @@ func (c costCluster) pullImages(t *testing.T, nodes []*costNode) {
 	})
 }
 
-// pushJobImage makes an image with an archive of small files, twenty to a folder.
-func (c costCluster) pushJobImage(t *testing.T) (ref string) {
-	t.Helper()
-	var archive strings.Builder
-	files, content := tar.NewWriter(&archive), []byte("package main\n")
-	for i := range jobFiles {
-		must(t, files.WriteHeader(&tar.Header{Name: fmt.Sprintf("src/%d/%d.go", i/20, i), Mode: 0o644, Size: int64(len(content))}))
-		_, err := files.Write(content)
-		must(t, err)
-	}
-	must(t, files.Close())
-	made, err := image.Busybox(t.Context(), image.Config{Files: map[string]string{"/sources.tar": archive.String()}})
-	must(t, err)
-	ref = "images.test/job:1"
-	_, err = c.Registry.Push(t.Context(), ref, made)
-	must(t, err)
-	return ref
-}
-
-// churn starts a pod on each node in each period, and deletes those that have ended. running is how many run at once if a
-// node keeps up. While one is far behind, none gets a new pod: all have the same load. stop returns that, in pods a second.
-func (c costCluster) churn(t *testing.T, nodes []*costNode, period time.Duration, running int, ref string, command ...string) (stop func() float64) {
+// churn starts a pod on each node each second, and deletes those that have ended. While one node is far behind, none gets a new
+// pod: all have the same load. stop returns that, in pods a second.
+func (c costCluster) churn(t *testing.T, nodes []*costNode) (stop func() float64) {
 	t.Helper()
 	const mostBehind = 20
 	ctx, cancel := context.WithCancel(t.Context())
@@ -110,14 +83,14 @@ func (c costCluster) churn(t *testing.T, nodes []*costNode, period time.Duration
 			if err := c.deleteEnded(ctx, n, deleted[i]); err != nil {
 				return err
 			}
-			behind = behind || made-len(deleted[i]) > running+mostBehind
+			behind = behind || made-len(deleted[i]) > mostBehind
 		}
 		if behind {
 			return nil
 		}
 		made++
 		for _, n := range nodes {
-			if err := c.createPod(ctx, n, fmt.Sprint("job-", made), ref, command...); err != nil {
+			if err := c.createPod(ctx, n, fmt.Sprint("job-", made), "true"); err != nil {
 				return err
 			}
 		}
@@ -125,7 +98,7 @@ func (c costCluster) churn(t *testing.T, nodes []*costNode, period time.Duration
 	}
 	var loop sync.WaitGroup
 	loop.Go(func() {
-		for tick := time.Tick(period); ctx.Err() == nil; <-tick {
+		for tick := time.Tick(time.Second); ctx.Err() == nil; <-tick {
 			if err := step(); err != nil && ctx.Err() == nil {
 				t.Error(err)
 				return

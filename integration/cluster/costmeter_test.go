@@ -13,8 +13,8 @@ import (
 	"github.com/cleave-cri/cleave/lab/runtime"
 )
 
-// The programs that are measured. cleave is serve and the snapshotter together.
-const kubeletProgram, containerdProgram, cleaveProgram, serveProgram = "kubelet", "containerd", "cleave", "serve"
+// The programs that are measured. cleave is all its services together.
+const kubeletProgram, containerdProgram, cleaveProgram = "kubelet", "containerd", "cleave"
 
 func report(name string, value float64, unit string) {
 	fmt.Printf("BENCH %s %.4g %s\n", name, value, unit)
@@ -31,9 +31,8 @@ func (n *costNode) pids(t *testing.T, program string) (out []int) {
 	must(t, err)
 	for _, dir := range all {
 		name, _ := os.ReadFile(dir + "/comm")        //nolint:errcheck // it has ended
-		command, _ := os.ReadFile(dir + "/cmdline")  //nolint:errcheck // likewise
 		namespace, _ := os.Readlink(dir + "/ns/pid") //nolint:errcheck // likewise
-		matches := strings.TrimSpace(string(name)) == program || strings.Contains(string(command), "/cleave\x00"+program+"\x00")
+		matches := strings.TrimSpace(string(name)) == program
 		if pid, err := strconv.Atoi(filepath.Base(dir)); err == nil && namespace == own && matches && isService(dir, systemd) {
 			out = append(out, pid)
 		}
@@ -52,14 +51,10 @@ func isService(dir string, systemd int) bool {
 
 // programs are those that a node runs.
 func (n *costNode) programs() []string {
-	all := []string{kubeletProgram, containerdProgram, cleaveProgram, serveProgram}
-	switch n.kind {
-	case "direct":
-		return all[:2]
-	case "least":
-		return all[:3]
+	if n.kind == "direct" {
+		return []string{kubeletProgram, containerdProgram}
 	}
-	return all
+	return []string{kubeletProgram, containerdProgram, cleaveProgram}
 }
 
 // costs are those of the programs of some nodes.
@@ -83,16 +78,16 @@ func (m meter) spent(t *testing.T) (sum time.Duration) {
 }
 
 // measureCosts measures the nodes in the same windows, after a pause.
-func measureCosts(t *testing.T, nodes []*costNode, pause, window time.Duration, windows int) (c costs) {
+func measureCosts(t *testing.T, nodes []*costNode, window time.Duration) (c costs) {
 	t.Helper()
-	began := time.Now().Add(pause)
+	began := time.Now().Add(settle)
 	for _, n := range nodes {
 		for _, program := range n.programs() {
 			c = append(c, meter{kind: n.kind, program: program, pids: n.pids(t, program)})
 		}
 	}
 	last := make([]time.Duration, len(c))
-	for w := range windows + 1 {
+	for w := range costWindows + 1 {
 		<-time.After(time.Until(began.Add(time.Duration(w) * window)))
 		for i, m := range c {
 			now := m.spent(t)
@@ -120,40 +115,24 @@ func (c costs) percent(kind string, from, to int, programs ...string) (sum float
 	return sum
 }
 
-// report prints each program's share of a core in the first windows. For a node with cleave it also prints its ratio to the
-// node without, and cleave's multiple of the stand-in.
-func (c costs) report(load string, windows int) {
-	compare := func(name, kind, with string, programs ...string) {
-		if kind == with || c.percent(with, 0, windows, programs...) == 0 {
-			return
-		}
-		ratio := func(from, to int) float64 {
-			return c.percent(kind, from, to, programs...) / c.percent(with, from, to, programs...)
-		}
-		var each []float64
-		for w := range windows {
-			each = append(each, ratio(w, w+1))
-		}
-		report(name, ratio(0, windows), "ratio")
-		report(name+"_low", slices.Min(each), "ratio")
-		report(name+"_high", slices.Max(each), "ratio")
-	}
+// report prints each program's share of a core. For a node with cleave it also prints the ratio of all to the node without.
+func (c costs) report(load string) {
+	all := []string{kubeletProgram, containerdProgram, cleaveProgram}
 	for _, m := range c {
 		name := load + "." + m.kind + "."
-		report(name+m.program+".core_percent", c.percent(m.kind, 0, windows, m.program), "%")
-		if m.program == cleaveProgram {
-			compare(name+"ratio", m.kind, "direct", kubeletProgram, containerdProgram, cleaveProgram)
-			compare(name+"multiple", m.kind, "least", cleaveProgram)
+		report(name+m.program+".core_percent", c.percent(m.kind, 0, costWindows, m.program), "%")
+		if m.program != cleaveProgram {
+			continue
 		}
+		ratio := func(from, to int) float64 {
+			return c.percent(m.kind, from, to, all...) / c.percent("direct", from, to, all...)
+		}
+		var each []float64
+		for w := range costWindows {
+			each = append(each, ratio(w, w+1))
+		}
+		report(name+"ratio", ratio(0, costWindows), "ratio")
+		report(name+"ratio_low", slices.Min(each), "ratio")
+		report(name+"ratio_high", slices.Max(each), "ratio")
 	}
-}
-
-// refusedConnections counts those that the node has tried, by its kernel.
-func (n *costNode) refusedConnections(t *testing.T) float64 {
-	t.Helper()
-	text, err := n.Shell(t.Context(), `awk '$1 == "Tcp:" && $8 != "AttemptFails" { print $8 }' /proc/net/snmp`)
-	must(t, err)
-	count, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
-	must(t, err)
-	return count
 }

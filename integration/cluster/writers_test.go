@@ -22,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/rootfs"
 )
 
 const (
@@ -396,4 +397,15 @@ func (p writerPlay) clear(ctx context.Context) error {
 	}
 	_, err = p.node.Shell(ctx, "rm -f "+hostFolder+`/*; timeout 120 sh -c 'while [ -n "$(crictl ps --all --quiet)" ]; do sleep 1; done'; sync -f `+p.on.filled)
 	return err
+}
+
+// splitConfig has the writable layers on the second disk, and the images on the node's own.
+const splitConfig = cluster.Config + "snapshotter:\n  imageRoot: /var/lib/cleave-images\n  containerRoot: " + secondDisk + "/layers\n"
+
+func (n writerNode) split() {
+	n.t.Helper()
+	n.sh("mkdir -p /var/lib/cleave-images " + secondDisk + "/layers")
+	must(n.t, n.Put(rootfs.Files{"/usr/local/bin/cleave": {From: n.cleave}, "/etc/cleave/config.yaml": {Content: splitConfig}}))
+	n.sh("cleave snapshotter init")
+	must(n.t, n.InstallCleave(n.t.Context(), n.cleave, splitConfig, "--snapshotter", "split"))
 }

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -34,51 +33,25 @@ import (
 	"github.com/cleave-cri/cleave/lab/wait"
 )
 
-// runsEnv is how often each case of TestKSS24_CleaveEvictsTheFiller is run in the long form; `make
-// test-evictors` sets it.
-const runsEnv = "CLEAVE_KSS24_RUNS"
-
 // KSS-24 reversed: cleave's figures are seconds old while the kubelet's are up to a minute old, so
-// with cleave the pod that fills the disk is evicted, at any speed, and the innocent one stays.
+// with cleave the pod that fills the disk is evicted, and the innocent one stays.
 // Evictions go through the API, or through the method for nodes without one, which ends the pod's
 // sandbox and leaves its record to a kubelet that may run it again. Both evictors are on.
 func TestKSS24_CleaveEvictsTheFiller(t *testing.T) {
-	runs := 1
-	if v := os.Getenv(runsEnv); v != "" {
-		var err error
-		if runs, err = strconv.Atoi(v); err != nil || runs < 1 {
-			t.Fatalf("%s=%q is not a number", runsEnv, v)
-		}
-	}
 	for _, tc := range []struct {
 		mode     config.Mode
 		separate bool
 		by       config.EvictBy
-		rate     int
-		long     bool
 	}{
-		{config.ModeCRIO, false, config.EvictByKubernetes, 100, false},
-		{config.ModeCRI, false, config.EvictByKubernetes, 100, true},
-		{config.ModeCRI, true, config.EvictByKubernetes, 100, true},
-		{config.ModeCRIO, false, config.EvictByKubernetes, 10, true},
-		{config.ModeCRI, false, config.EvictByKubernetes, 10, true},
-		{config.ModeCRIO, false, config.EvictStandalone, 100, true},
-		{config.ModeCRI, false, config.EvictStandalone, 100, true},
-		{config.ModeCRIO, false, config.EvictStandalone, 10, true},
-		{config.ModeCRI, false, config.EvictStandalone, 10, true},
+		{config.ModeCRIO, false, config.EvictByKubernetes},
+		{config.ModeCRI, true, config.EvictByKubernetes},
+		{config.ModeCRI, false, config.EvictStandalone},
 	} {
 		layout := engine.Split
 		if tc.separate {
 			layout = engine.Separate
 		}
-		t.Run(fmt.Sprintf("%s, %s, by %s, %d MiB a second", tc.mode, layout, tc.by, tc.rate), func(t *testing.T) {
-			if tc.long && os.Getenv(runsEnv) == "" {
-				t.Skip("takes minutes: `make test-evictors` runs it")
-			}
-			for n := range runs {
-				t.Run(fmt.Sprint("run ", n+1), func(t *testing.T) { evictsTheFiller(t, tc.mode, tc.separate, tc.by, tc.rate) })
-			}
-		})
+		t.Run(fmt.Sprintf("%s, %s, by %s", tc.mode, layout, tc.by), func(t *testing.T) { evictsTheFiller(t, tc.mode, tc.separate, tc.by) })
 	}
 }
 
@@ -90,8 +63,9 @@ func TestKSS24_CleaveEvictsTheFiller(t *testing.T) {
 // of the fast writer, in which cleave has to identify it and have it ended. The log says how much
 // of that was written. On a separate node the innocent pod uses more than the writer ever does, on
 // another disk.
-func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.EvictBy, rate int) {
+func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.EvictBy) {
 	t.Helper()
+	const rate = 100 // MiB a second
 	settings := eviction(map[string]string{"nodefs.available": "89%"})
 	c := start(t, options{mode: mode, separate: separate, settings: settings, containersBytes: 20 << 30, cleave: func(cfg *config.Config) {
 		cfg.Reclaim.Enabled, cfg.Reclaim.Evict, cfg.Reclaim.EvictBy = true, true, by

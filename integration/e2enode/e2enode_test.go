@@ -164,23 +164,31 @@ func TestRunsAddUp(t *testing.T) {
 	}
 }
 
-func TestCellsOfAnotherRunAreMarked(t *testing.T) {
+func TestATableHasOneSetOfVersions(t *testing.T) {
 	t.Parallel()
-	const usual = "Kubernetes v1 and containerd v2, on Linux 6, with cleave 0.2.0"
-	r := record{}
-	for setup, with := range map[string]string{
-		"crio": "Kubernetes v1 and containerd v2, on Linux 6, with cleave 0.1.0", "cri": usual, "crio-evict": usual,
-		"cri-evict": "Kubernetes v1 and containerd v3, on Linux 7, with cleave 0.2.0",
-	} {
-		r[key{setup, "Summary API"}] = outcome{State: passed, With: with}
+	dir := t.TempDir()
+	for _, file := range []string{recordFile, pageFile} {
+		check(t, os.MkdirAll(filepath.Join(dir, filepath.Dir(file)), 0o755))
 	}
-	page := section(r)
-	for _, want := range []string{
-		"| Summary API | passed† | passed | passed | passed†† |\n",
-		"\nRun with " + usual + ".\nCells marked † had cleave 0.1.0 instead.\nCells marked †† had containerd v3, Linux 7 instead.\n",
+	check(t, os.WriteFile(filepath.Join(dir, pageFile), nil, 0o644))
+	for _, step := range []struct {
+		with   string
+		setups []string
+		want   string
+	}{
+		{"cleave 1", []string{"cri", "crio"}, "\nRun with cleave 1.\n"},
+		{"cleave 2", []string{"cri"}, "\nRun with cleave 1.\n"},
+		{"cleave 2", []string{"cri", "crio"}, "\nRun with cleave 2.\n"},
 	} {
-		if !strings.Contains(page, want) {
-			t.Errorf("want %q in the page:\n%s", want, page)
+		var run []outcome
+		for _, setup := range step.setups {
+			run = append(run, outcome{key: key{setup, "Summary API"}, State: passed, With: step.with})
+		}
+		check(t, publish(dir, run))
+		page, err := os.ReadFile(filepath.Join(dir, pageFile))
+		check(t, err)
+		if !strings.Contains(string(page), step.want) {
+			t.Errorf("after %s in %s, want %q in the page:\n%s", step.with, step.setups, step.want, page)
 		}
 	}
 }

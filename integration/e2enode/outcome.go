@@ -2,12 +2,10 @@ package e2enode
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math"
 	"os"
 	"regexp"
@@ -129,13 +127,14 @@ func (r record) inTable() []outcome {
 	return all
 }
 
-// runs lists each With of the table once, that of the most cells first.
-func (r record) runs() []string {
-	cells := map[string]int{}
+// versions lists each With of the table once.
+func (r record) versions() []string {
+	var all []string
 	for _, o := range r.inTable() {
-		cells[o.With]++
+		all = append(all, o.With)
 	}
-	return slices.SortedFunc(maps.Keys(cells), func(a, b string) int { return cmp.Or(cells[b]-cells[a], strings.Compare(a, b)) })
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 func (r record) encode() ([]byte, error) {

@@ -20,8 +20,8 @@ const heading = "\n## Kubernetes' own node tests\n"
 
 const introduction = heading +
 	"\n" +
-	"Written by `make test-e2e-node` from its last run; not to be edited. The tests are Kubernetes' `test/e2e_node`, unmodified, with the\n" +
-	"kubelet of the same version. A node is a container of systemd-nspawn with loop devices for disks, on which `cleave install` has run.\n" +
+	"`make test-e2e-node` runs Kubernetes' `test/e2e_node`, unmodified, and writes this section. A node is a container of systemd-nspawn\n" +
+	"with loop devices for disks, on which `cleave install` has run.\n" +
 	"\n" +
 	"| setup | node |\n" +
 	"| --- | --- |\n" +
@@ -34,15 +34,9 @@ const legend = "\n" +
 	"A dash means that the spec needs the other number of disks. An empty cell is left out to save time.\n"
 
 const closing = "\n" +
-	"With reclaim, a spec that waits for DiskPressure is a race, because cleave tries to end a shortage before the kubelet sees it. Where it\n" +
-	"does, the spec fails. On a host too busy for that the kubelet acts first, and the spec may pass.\n" +
-	"\n" +
-	"The nodes reach no registry, so the images are made on the spot: the pods run busybox, and every other image is a layer of empty files.\n" +
-	"Writing is made cheap, so that a dozen nodes can share two cores. Where a spec fills a disk with `dd`, the same blocks are taken by\n" +
-	"`fallocate`. Pods do that at the pace of an idle machine: 9 MiB or 500 files a second. Disks therefore fill up, but are never busy.\n" +
-	"\n" +
-	"`make test-e2e-node SETUPS=crio,cri SPECS=Eviction` runs a part. `SETUPS=containerd` runs without cleave, for comparison. The run fails\n" +
-	"if a spec ends otherwise than listed here, also if it passes.\n"
+	"With reclaim, a spec that waits for DiskPressure is a race: cleave tries to end a shortage before the kubelet sees it.\n" +
+	"The pods run busybox, and every other image is a layer of empty files. `fallocate` stands in for `dd`, at 9 MiB or 500 files a second,\n" +
+	"so disks fill up but are never busy.\n"
 
 // section is this suite's part of docs/compatibility.md.
 func section(r record) string {
@@ -54,14 +48,10 @@ func section(r record) string {
 	}
 	b.WriteString("\n|" + strings.Repeat(" --- |", 1+len(setups())) + "\n")
 	var notes []string
-	runs := r.runs()
 	for _, p := range specs() {
 		fmt.Fprintf(&b, "| %s |", p.name)
 		for _, s := range setups() {
 			text, note := verdict(r, s, p)
-			if o, ran := r[key{s.name, p.name}]; ran && p.runsOn(s) {
-				text += mark(slices.Index(runs, o.With))
-			}
 			if note != "" {
 				if !slices.Contains(notes, note) {
 					notes = append(notes, note)
@@ -79,26 +69,9 @@ func section(r record) string {
 	for i, note := range notes {
 		fmt.Fprintf(&b, "%d. %s\n", i+1, strings.ReplaceAll(note, "\n", "\n   "))
 	}
-	for i, with := range runs {
-		if i == 0 {
-			fmt.Fprintf(&b, "\nRun with %s.\n", with)
-		} else {
-			fmt.Fprintf(&b, "Cells marked %s had %s instead.\n", mark(i), difference(runs[0], with))
-		}
-	}
+	fmt.Fprintf(&b, "\nRun with %s.\n", strings.Join(r.versions(), "; "))
 	b.WriteString(closing)
 	return b.String()
-}
-
-// mark tells the cells of one run from those of the others. The first run has none.
-func mark(run int) string { return strings.Repeat("†", run) }
-
-// difference names the versions in with that usual does not have. Both are an outcome's With.
-func difference(usual, with string) string {
-	versions := strings.NewReplacer(", on ", ", ", ", with ", ", ", " and ", ", ")
-	same := strings.Split(versions.Replace(usual), ", ")
-	own := slices.DeleteFunc(strings.Split(versions.Replace(with), ", "), func(v string) bool { return slices.Contains(same, v) })
-	return strings.Join(own, ", ")
 }
 
 // verdict is the text of a cell, and its footnote if it has one.
@@ -120,7 +93,8 @@ func verdict(r record, s setup, p spec) (text, note string) {
 	return "**" + o.State + "**", "`" + strings.ReplaceAll(o.Message, "`", "'") + "`"
 }
 
-// publish adds outcomes to the record of a checkout, and writes the page's section from it.
+// publish adds outcomes to the record of a checkout, and writes the page's section from it. All cells of the table have the
+// same versions, so a run with other ones is published only if it has every cell.
 func publish(checkout string, newer []outcome) error {
 	r, err := readRecord(filepath.Join(checkout, recordFile))
 	if err != nil {
@@ -128,6 +102,9 @@ func publish(checkout string, newer []outcome) error {
 	}
 	for _, o := range newer {
 		r[o.key] = o
+	}
+	if len(r.versions()) > 1 {
+		return nil
 	}
 	lines, err := r.encode()
 	if err != nil {

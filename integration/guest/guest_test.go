@@ -56,7 +56,7 @@ func labAlone(t *testing.T) (*cleanup.Run, guest.System) {
 func labWith(t *testing.T, packages []string) (*cleanup.Run, guest.System) {
 	t.Helper()
 	if os.Getenv(guestEnv) != "1" {
-		t.Skipf("boots a guest: run `make test-guest`, `make test-guest-crio` or `make test-quota-vm`, which set %s=1", guestEnv)
+		t.Skipf("boots a guest: run `make test-guest` or `make test-quota-vm`, which set %s=1", guestEnv)
 	}
 	need.Tools(t, "qemu-system-x86_64", "mmdebstrap", "mke2fs", "mkfs.xfs")
 	run := need.Lab(t)

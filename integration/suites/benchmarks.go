@@ -28,10 +28,10 @@ func benchmarks() []row {
 		steps: []step{command(bench + "redirect")},
 	}, {
 		name: "bench-node", aliases: []string{"bench-crio"}, about: "What the kubelet, containerd and cleave take of a core, on nodes side by side with cleave and without",
-		takes: "50 min", root: true, distro: "nspawn", needs: "16 GiB", build: true, peers: containerd("etcd"),
+		takes: "20 min", root: true, distro: "nspawn", needs: "quiet, 16 GiB", build: true, peers: containerd("etcd"),
 		vars: []variable{
-			program, {benchTime.name, "1m", "how long one window takes; many has eight, the others three"},
-			{"LOADS", "ci|jobs|idle|many|away", "a pattern: a pod a second; 20 jobs with 20 000 files each; 30 idle pods; 250 idle pods; no API server"},
+			program, {benchTime.name, "1m", "how long each of three windows takes"},
+			{"LOADS", "ci|idle", "a pattern: a pod a second; 30 idle pods"},
 		},
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
 	}, {
@@ -54,23 +54,10 @@ func benchmarks() []row {
 		takes: "8 min", root: true, build: true, peers: containerd(), vars: []variable{program, {"ALSO", "", "another build, measured at rest beside it"}},
 		steps: []step{command(bench + "-also=${ALSO} fill")},
 	}, {
-		name: "bench-first-answer", about: "How long `cleave status` takes without a daemon, beside du and gdu: 100 pods, 2 million inodes",
-		takes: "35 min", root: true, distro: "gdu", needs: "quiet", build: true, peers: containerd(),
-		vars:  []variable{program, {"FILESYSTEMS", "ext4,xfs", "those of the nodes"}, {"SCALE", "1", "multiplies the inodes"}},
-		steps: []step{command(bench + "-only ${FILESYSTEMS} -scale ${SCALE} first-answer")},
-	}, {
 		name: "bench-large-disk", about: "Memory, reads and the time to a verdict on a cold disk of 2 TB with millions of files, beside du",
 		takes: "35 min", root: true, needs: "12 GiB", build: true, peers: containerd(),
 		vars:  []variable{program, {"MILLIONS", "20", "how many files, for each run"}},
 		steps: []step{command(bench + "-only ${MILLIONS} large-disk")},
-	}, {
-		name: "bench-journal", about: "What 1 GiB of the kubelet's journal adds to the time and the memory of the verdict",
-		takes: "6 min", root: true, distro: "nspawn", needs: "quiet", peers: containerd("etcd"),
-		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=7", packages: "./integration/cluster", flags: "-timeout 30m -run ^TestBenchJournal$"}},
-	}, {
-		name: "bench-healthy", about: "How much longer the verdict of a healthy node with 30 pods takes than with 0.1.0, with a daemon and without",
-		takes: "4 min", root: true, distro: "nspawn", needs: "git history, quiet", peers: containerd("etcd"),
-		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=11", packages: "./integration/cluster", flags: "-timeout 30m -run ^TestBenchHealthy$"}},
 	}, {
 		name: "bench-walk", about: "What measuring a tree costs: 200 000 files beside containerd's walk, 2 million beside du and gdu",
 		takes: "45 min", root: true, distro: "gdu", needs: "quiet", build: true,

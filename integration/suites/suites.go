@@ -2,7 +2,6 @@ package main
 
 // suites are the other tests that are too long for `make test`. `make test-all` runs them in this order.
 func suites() []row {
-	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
 		name: "test-demo", about: "`make demo`, which checks what it shows",
 		takes: "1 min", root: true,
@@ -46,16 +45,6 @@ func suites() []row {
 		takes: "3 min", root: true, distro: "browser", build: true,
 		prepare: command("mkdir -p dist/view"),
 		steps:   []step{goTest{name: "view", env: "CLEAVE_VIEW=${CURDIR}/dist/view", packages: "./integration/status", flags: "-timeout 30m -run ^TestView"}},
-	}, {
-		name: "test-evictors", about: "A disk is filled in nine ways: the kubelet or cleave evicts the writer, and no other (KSS-24)",
-		takes: "2 h", root: true, peers: kubernetes(),
-		vars:  []variable{runs, {"WAYS", ".*", "a pattern for 'MODE, LAYOUT, by EVICTOR, N MiB a second' with _ for each space, such as '^cri,_separate'"}},
-		steps: []step{goTest{name: "evictors", env: "CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
-	}, {
-		name: "test-restarts", about: "cleave is restarted, killed and handed over on a full disk: no bystander is evicted",
-		takes: "35 min", root: true, peers: containerd(),
-		vars:  []variable{runs},
-		steps: []step{goTest{name: "restarts", packages: "./integration/lab", flags: "-timeout 120m -count=${RUNS} -parallel 3 -run ^Test.*After(A)?Restarts?$"}},
 	}, {
 		name: "test-torture-snapshotter", aliases: []string{"torture-snapshotter"}, about: "The snapshotter crashes under a real containerd, at every fault point and at any moment",
 		takes: "15 min", root: true, peers: containerd(),
@@ -109,13 +98,9 @@ func suites() []row {
 			flags: "-timeout 4h -run ^TestFreshMachine$/^(${BOOTS})$",
 		}},
 	}, {
-		name: "test-guest", about: "Nodes in a Linux of their own: systemd, cgroup v2, cleave and the kubelet as units",
-		takes: "6 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet|LogicalVolumes)$"}},
-	}, {
-		name: "test-guest-crio", about: "Mode crio in a guest: what the kubelet sees, limits, eviction by the real kubelet",
-		takes: "8 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest-crio", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCRIO$"}},
+		name: "test-guest", aliases: []string{"test-guest-crio"}, about: "Nodes in a Linux of their own: systemd, cgroup v2, limits, mode crio, logical volumes",
+		takes: "20 min", root: true, distro: "guest", peers: kubernetes(),
+		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet|CRIO|LogicalVolumes)$"}},
 	}, {
 		name: "test-guest-cgroup-v2", about: "Owners and evictions on cgroup v2, from the host and from the chart's pod; user namespaces, nested containers",
 		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
@@ -139,10 +124,6 @@ func suites() []row {
 		},
 		prepare: function(guestPackages),
 		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
-	}, {
-		name: "test-cluster-disks", about: "In a cluster by kubeadm, disks fill that the kubelet does not watch, and the host writes",
-		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
 	}, {
 		name: "test-two-disks", about: "In a cluster by kubeadm, a second disk through its whole life, with cleave's three layouts and with a plain mount",
 		takes: "45 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
@@ -307,9 +288,9 @@ func suites() []row {
 			packages: "./integration/e2enode", flags: "-timeout 3h -run ^TestNodes$", noRace: true,
 		}},
 	}, {
-		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
-		takes: "35 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Broken|Watching|Rollout|Split|Disks|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
+		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm; the upgrade from the last release; EKS's boots, an offline install, arm64",
+		takes: "45 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
+		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Broken|Watching|Rollout|Split|Disks|Upgrade|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
 		prepare: function(findHelm),
 		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {

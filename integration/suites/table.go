@@ -185,7 +185,7 @@ func longTests() []row {
 		steps: whole("crio", "CLEAVE_CRIO=long", "./integration/crio"),
 	}, {
 		name: "test-timed", about: "The tests of the verdict and of mode crio that need a quiet machine",
-		takes: "2 min", root: true, peers: kubernetes(), diagnose: true,
+		takes: "5 min", root: true, peers: kubernetes(), diagnose: true,
 		steps: []step{goTest{
 			name: "timed", env: "CLEAVE_STATUS=long CLEAVE_CRIO=long", packages: "./integration/status ./integration/crio",
 			flags: "-timeout 30m -p 1 -run " + timedTests, brief: true,

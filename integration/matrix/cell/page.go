@@ -20,26 +20,17 @@ func CutPage(page string) (matrix, others string) {
 func Page(cells []Key, all []Outcome) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
-	line("# What cleave was run with")
+	line("# Compatibility")
 	line("")
-	line("Written by `make matrix` from its last run; not to be edited. Each line is a node of its own: etcd, the API server, the kubelet,")
-	line("cleave and its split snapshotter, containerd and runc, images on one disk and writable layers on another. Each pair of two columns")
-	line("meets at least once. The exception is [containerd 1.7](runtimes.md), which can't split: it runs with overlayfs on one disk.")
-	line("")
-	line("A node passes when the node becomes ready, a pod runs and writes, a command runs in it, the kubelet is restarted, and")
-	line("then")
-	line("")
-	line("- in mode `cri`: the kubelet's summary has the figures of the image disk, no split (KSS-2), and the pod's writable layer within")
-	line("  1 %% of `du`;")
-	line("- in mode `crio`: the summary has both disks, each with the figures of its own, the pod's network, and its writable layer within")
-	line("  1 %% of `du`;")
-	line("- `cleave status` names no problem.")
+	line("`make matrix` writes this section. Each row is a node with a real API server and kubelet, with images on one disk and writable layers")
+	line("on another; [containerd 1.7](runtimes.md) has one disk. A node passes if a pod runs and writes, and after a restart of the kubelet its")
+	line("summary has the right disks and the pod's writable layer within 1 %% of `du`, and `cleave status` names no problem.")
 	line("")
 	outcomes := map[Key]Outcome{}
 	for _, o := range all {
 		outcomes[o.Key] = o
 	}
-	line("| kubelet | containerd | its main file | mode | |")
+	line("| kubelet | containerd | its configuration | mode | |")
 	line("| --- | --- | --- | --- | --- |")
 	var failures []Outcome
 	for _, key := range cells {
