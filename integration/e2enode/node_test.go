@@ -84,6 +84,7 @@ func TestNodes(t *testing.T) {
 	}
 	b := newTestbed(t)
 	var publishing sync.Mutex
+	var soFar []outcome // guarded by publishing
 	run := func(t *testing.T, j job) {
 		results := b.runJob(t, j)
 		for _, o := range results {
@@ -92,10 +93,11 @@ func TestNodes(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		// Now, so that a run that is interrupted is not lost.
+		// After each node, so that an interrupted run with the record's versions is not lost.
 		publishing.Lock()
 		defer publishing.Unlock()
-		check(t, publish(checkout, results))
+		soFar = append(soFar, results...)
+		check(t, publish(checkout, soFar))
 	}
 	// Not t.Parallel, which keeps no order, and runs only as many as there are processors. Heavy jobs have a queue of
 	// their own, with one for each core: together they would slow the nodes down until races end differently.
