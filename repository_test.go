@@ -119,3 +119,54 @@ func repositoryFiles(t *testing.T) func(yield func(string, []byte) bool) {
 		}
 	}
 }
+
+// TestLinksOfTheManual: each link leads to a file and a heading that exist, and so does each page that the code names.
+func TestLinksOfTheManual(t *testing.T) {
+	t.Parallel()
+	link := regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]+))?\)`)
+	namedPage := regexp.MustCompile(`\bdocs/(?:guides/|internals/)?[a-z-]+\.md`)
+	for file, content := range repositoryFiles(t) {
+		isPage := filepath.Ext(file) == ".md" && !strings.HasPrefix(file, "integration/")
+		if isPage {
+			for _, found := range link.FindAllStringSubmatch(string(content), -1) {
+				target := file
+				if found[1] != "" {
+					target = filepath.Join(filepath.Dir(file), found[1])
+				}
+				if !hasHeading(target, found[2]) {
+					t.Errorf("%s has the dead link %s", file, found[0][1:])
+				}
+			}
+			continue
+		}
+		if strings.HasSuffix(file, "_test.go") || !bytes.Contains(content, []byte("docs/")) {
+			continue
+		}
+		for line := range strings.Lines(string(content)) {
+			isRuncs := strings.Contains(line, "runc, docs/")
+			if page := namedPage.FindString(line); page != "" && !isRuncs && !hasHeading(page, "") {
+				t.Errorf("%s names %s, which does not exist", file, page)
+			}
+		}
+	}
+}
+
+// hasHeading reports whether a file exists and, unless anchor is empty, has a heading with that anchor.
+func hasHeading(file, anchor string) bool {
+	if anchor == "" {
+		_, err := os.Stat(file)
+		return err == nil
+	}
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return false
+	}
+	punctuation := regexp.MustCompile(`[^\w -]`)
+	for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(string(content), -1) {
+		words := punctuation.ReplaceAllString(strings.ToLower(heading[1]), "")
+		if strings.ReplaceAll(words, " ", "-") == anchor {
+			return true
+		}
+	}
+	return false
+}

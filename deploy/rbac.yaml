@@ -1,5 +1,5 @@
 # What cleave may do at the API server, when it has a service account. Each rule is one thing that cleave does; without it that
-# thing is missing, `cleave doctor` says so, and everything else goes on. docs/kube.md has the table, and the variant without a
+# thing is missing, `cleave doctor` says so, and everything else goes on. docs/kube.md has the variant without a
 # service account: cleave then uses the node's own identity, which may do all of this but set taints.
 apiVersion: v1
 kind: ServiceAccount

@@ -14,4 +14,12 @@
 //
 // Names such as SYN-9 or RANK-16 in comments and results are rules; docs/rules.md
 // has their text, and a test named after the rule shows it.
+//
+// The kubelet profile differs on purpose in three cases. A volume without a figure crashes the kubelet, but counts as unmeasured
+// here. Process counts that differ by 2^63 or more have no consistent order in the kubelet. A percentage of NaN gives amd64's
+// result on arm64 too.
+//
+// [Config.Sync] takes a state and an input, and returns the next state and a decision. Carry out its Reclaim, measure again, and
+// evict its Victim unless [Config.Resolved] says that the shortage is over. Note what was done with [State.Evicted] and
+// [State.Freeing]. Package control runs this cycle for cleave.
 package engine

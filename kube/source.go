@@ -56,8 +56,7 @@ type Known struct {
 	Source string
 }
 
-// Age is the age at a time, never less than 0. Decisions have to bound it: docs/kube.md has the
-// bounds.
+// Age is the age at a time, never less than 0. Decisions have to bound it.
 func (k Known) Age(now time.Time) time.Duration { return max(0, now.Sub(k.AsOf)) }
 
 // Merge combines snapshots into one view. If several have a pod, the newest counts, and of equally

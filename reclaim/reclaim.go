@@ -18,6 +18,19 @@
 // Each item has the same second look.
 //
 // Only cleave itself may import it.
+//
+// # Adding a kind of garbage
+//
+// engine.GarbageKinds is the one list, in the order of deletion. `git grep -E 'CoreDumps|core-dumps'` shows all places:
+//
+//   - engine/kinds.go gets its row, among those with the same loss.
+//   - garbage.go declares the kind and calls its finder in Survey, before the check of Files.Down if it needs no containerd.
+//     Each item's remove checks again before it deletes.
+//   - internal/garbage/prune/kinds.go names it and its loss, and says whether it goes by default.
+//   - internal/view/fixholders.go says if it is part of a holder's data, and docs/prune.md lists it.
+//
+// If reclaim is to delete it unasked, it needs a step. Follow `git grep OldLogs '*.go'`, and raise the engine's version, since
+// decisions change.
 package reclaim
 
 import (

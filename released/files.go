@@ -108,7 +108,7 @@ func Stored(t *testing.T, file string, value any) {
 		t.Errorf("%s: %s\nis what releases read, and is not written any more, or otherwise", file, key)
 	}
 	for _, key := range fresh {
-		t.Errorf("%s: %s\nis new, and a release that a node goes back to may refuse the file for it: docs/formats.md says how a format changes", file, key)
+		t.Errorf("%s: %s\nis new, and a release that a node goes back to may refuse the file for it: released/doc.go says how a format changes", file, key)
 	}
 }
 

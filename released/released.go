@@ -1,9 +1,3 @@
-// Package released holds what users, scripts and Go programs may rely on, one list a file, and
-// compares cleave with it. Tests alone use it: each list is checked beside the code that it is
-// about.
-//
-// A line in a list is a promise: it stays, or its old name goes on working. A line that begins with
-// "experimental " may still change.
 package released
 
 import (

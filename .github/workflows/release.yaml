@@ -19,7 +19,7 @@ jobs:
       # /dev: loop devices that are made later have to appear in the container.
       # /tmp: containerd's overlay mounts can't have their layers on the container's own overlay.
       options: --privileged --init --volume /dev:/dev --volume /tmp
-      # Tools of the runner's image that no step uses. Deleting them makes space for Go's caches and the tests' disks.
+      # Tools of the runner's image that no step uses. A runner promises only 14 GB, which Go's caches and the tests' disks need.
       volumes:
         - /usr/local/lib/android:/unused/android
         - /usr/share/dotnet:/unused/dotnet

@@ -1,7 +1,3 @@
-// Package cluster judges cleave on a cluster that kubeadm made, with Kubernetes' own controllers and
-// scheduler. In each case a workload fills the disk of a node with cleave and of a node without,
-// and what becomes of it and of its neighbours is compared. `make test-cluster` runs it; the command
-// in up makes such a cluster for use by hand.
 package cluster
 
 import (

@@ -42,6 +42,9 @@ type step struct {
 // TestFreshMachine does what a contributor does first, on a Debian 13 that has just booted. The guest
 // has this checkout, the Go toolchain and their caches, so it has nothing to compile. No step may
 // leave anything behind.
+//
+// CLEAVE_LAB_SLOWDOWN=5 multiplies the lab's time limits for the emulated processor; the tests' assertions stay as they are.
+// Doctor's own limit of 10 s does not grow, so the host has to be otherwise idle. The steps' logs are in dist/fresh.
 func TestFreshMachine(t *testing.T) {
 	run, system := labAlone(t)
 	m := prepareMachine(t, run, system)

@@ -11,6 +11,13 @@
 //	go run ./integration/toolchain deps nspawn               install those that booting a machine under systemd-nspawn needs
 //	go run ./integration/toolchain deps browser              install those that tests of the page need
 //	go run ./integration/toolchain deps gdu                  install gdu, for a benchmark
+//
+// # Moving a pin
+//
+// Each folder here is a module with tool directives for one set of peers. In it, run `go get -tool PACKAGE@VERSION` for each of
+// its tools. critest is a test binary, so its module also needs `go get -t sigs.k8s.io/cri-tools/cmd/critest@VERSION`, and no
+// `go mod tidy`. After a change of a kubelet or containerd, run `make matrix`. A test then checks that config/kubelet/proved.go
+// has the kubelets that passed.
 package main
 
 import (

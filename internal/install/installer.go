@@ -3,6 +3,10 @@
 //
 // An install goes through these files in turn: present.go reads what the node has, wanted.go decides what it is to have, and
 // plan.go has systemd/install plan the difference. node.go performs the steps, and proof.go checks the outcome.
+//
+// The command, the chart and an offline install only state what is wanted. A first install, a repair, another mode and a move are
+// the same plan from different states. A flag that is left out takes nothing away. The plan refuses, and asks for an uninstall,
+// where the pods would have to go or containerd's clients to reconnect.
 package install
 
 import (

@@ -4,6 +4,9 @@
 // do no I/O and never wait.
 //
 // internal/node supplies the facts. Only cleave itself may import it.
+//
+// Timestamps say when cleave asked the kernel, because the kubelet ignores figures whose timestamp has not advanced (SYN-17). In
+// ImageFsInfo they are rounded down to 10 s, containerd's own period, so that the kubelet evicts no faster than without cleave.
 package diskstats
 
 import "github.com/cleave-cri/cleave/usage"

@@ -2,6 +2,15 @@
 // seed, and measures how the kubelet alone and cleave beside it deal with them. docs/incidents.md
 // has the results. The incidents do not depend on what cleave does, and must not be changed when
 // tuning it.
+//
+// Each is a node with the thresholds of EKS, AKS, GKE, k3s or kubeadm, in any layout, and lasts 40 to 110 min. In a quarter of them
+// cleave restarts without its state, or hands over. An incident has one to three causes, such as a rolling upgrade, CI jobs, a
+// writer or a daemon of the host. In the set hard many writers have a request, a high priority or a disruption budget, and
+// cleave's figures are 1 to 10 s old and off by up to 10 %.
+//
+// Writers are the pods that an incident adds to fill a disk, and every other pod is a bystander. Harm is the seconds in which
+// bystanders wait to run, or run on a full disk. Each eviction adds 120 s and the run time of an evicted job, and each pod that is
+// turned away adds 30 s. A few incidents make half of the harm, so it differs by up to 20 percentage points between runs of 500.
 package incidents
 
 import (

@@ -40,7 +40,7 @@ type Report struct {
 // Clean reports whether nothing was found.
 func (r Report) Clean() bool { return len(r.Findings) == 0 }
 
-// Finding is one finding, with the invariant of docs/internals/snapshotter-design.md that it is about.
+// Finding is one finding, with the invariant of the package's documentation that it is about.
 type Finding struct {
 	Invariant string `json:"invariant"`
 	// Path is the file or folder, or the ID of a snapshot.

@@ -1,18 +1,3 @@
-// Package split is a containerd snapshotter that puts image layers on one
-// filesystem and everything else, above all the writable layers of containers,
-// on another. It is a library: it serves no socket and knows neither containerd's
-// configuration nor the CRI.
-//
-// It imports fsstats/walk, fsstats/index, fsstats/quota and the packages below it. The design, with
-// what a crash leaves and what repairs it, is in docs/internals/snapshotter-design.md.
-//
-// # What keeps it from deleting the wrong thing
-//
-// The place of a snapshot is recorded in the transaction that creates it, and decided by the
-// form of its key. All file operations are relative to a root that is held open and known to be
-// the right one (package fence). A removal deletes the record first and then moves the folder
-// to a trash on the same filesystem (package trash). A clean-up removes only folders that the
-// database does not know, and only a limited number at once.
 package split
 
 import (

@@ -8,6 +8,15 @@
 // The caller provides what it has to know about a node, and everything that it does besides
 // changing files goes through [transaction.Performer]. internal/install provides both; of this
 // module it imports systemd and the packages below itself.
+//
+// # The record
+//
+// The record lists the steps that an uninstall has to reverse. Each file has three contents: the original, the present one and the
+// wanted one. The steps lead from the present to the wanted. The record leads from the original to the wanted, so it is always
+// that of a first install, and any release can reverse it. It must have no action that 0.1.0 does not know.
+//
+// A file of the record that is missing is written again, and one that is not wanted is restored. One that was edited since stays,
+// with a note; in the kubelet's files and in cleave's configuration only cleave's own values change.
 package install
 
 import (

@@ -305,8 +305,7 @@ func testDisks(t *testing.T, p crictlPod) {
 	if err != nil || len(answer.GetImageFilesystems()) != 1 || len(answer.GetContainerFilesystems()) != 1 {
 		t.Fatalf("got %v, %v", answer, err)
 	}
-	// Only the device matters: containerd reports the image root itself, which is right
-	// (docs/internals/proxy.md).
+	// Only the device matters: containerd reports the image root itself, which is right.
 	for where, named := range map[string]string{
 		"/mnt/images":     answer.GetImageFilesystems()[0].GetFsId().GetMountpoint(),
 		"/mnt/containers": answer.GetContainerFilesystems()[0].GetFsId().GetMountpoint(),

@@ -72,7 +72,7 @@ func (f Facts) inquire(p Episode, e Eviction) inquiry {
 	return inquiry{Eviction: e, facts: f, episode: p, spec: spec, ownSpec: own}
 }
 
-// Judge finds the role of an evicted pod, from what was recorded at the time. docs/evictions.md has the rules in words.
+// Judge finds the role of an evicted pod, from what was recorded at the time. docs/evictions.md describes the roles.
 //
 // A size alone decides nothing, since old data looks like new data. Nor does the end of a shortage: a disk that is just
 // below the threshold is above it again after almost any eviction.

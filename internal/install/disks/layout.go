@@ -1,10 +1,3 @@
-// Package disks moves containerd's files to other disks and back, and mounts them at each start of containerd.
-//
-// containerd's root stays where it is. The folders in it that move are bind mounts, so no path changes for containerd or for
-// the programs that read its files. [Node.Copy] copies most of the data while containerd runs. [Node.Attach] does the rest
-// while it is stopped: systemd runs that before each start, so whatever is interrupted is done again.
-//
-// docs/internals/disks.md has the design, with what each interruption leaves.
 package disks
 
 import (

@@ -1,6 +1,10 @@
 // Package inodetable reads the attributes of many files at once, by their inode numbers, from the inode tables on the block
 // device of an ext4. It only reads, and answers only where a stat would give the same answer. For all other inodes the caller
-// has to stat. docs/internals/fsstats.md says why xfs has no part in it.
+// has to stat.
+//
+// xfs has no part in it. Its tables on the disk lag behind, and its bulkstat saves only a fifth of the time, since it loads each
+// inode as a stat does. bulkstat also makes xfs free the blocks that a crash has left past the end of a file. Sums then differ from
+// those of du, and on a frozen filesystem the call waits for the thaw.
 package inodetable
 
 import (

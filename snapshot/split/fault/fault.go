@@ -12,8 +12,7 @@ package fault
 // the work.
 type Point string
 
-// The moments. docs/internals/snapshotter-design.md says what a crash leaves, and what
-// repairs it.
+// The moments. Package split says what a crash leaves, and what repairs it.
 const (
 	// CreateMarked: the temporary folder has its project ID, if these are used.
 	CreateMarked Point = "create-marked"

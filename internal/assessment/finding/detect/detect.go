@@ -1,5 +1,9 @@
 // Package detect turns the facts about a node into findings. Each kind has a small pure function in a file of its own, and a
 // row in the list below. It builds for every system, so the plugin uses it too.
+//
+// To add a kind, copy nearlimit.go, add its row with the kinds that it hides, and a case to TestAll. The verdict, doctor, the
+// plugin, the page and the metrics then show it. A new fact about whether pods can start is gathered in internal/node/health;
+// other facts come through view.Status.Detect. An older daemon does not send a new fact, so conclude nothing from an absent one.
 package detect
 
 import (
