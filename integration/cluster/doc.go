@@ -9,8 +9,8 @@
 //
 // # What fails a run
 //
-// test-cluster (verdict_test.go): cleave ends a bystander or a pod that has not started; an evicted Job loses more than one
-// attempt or counts as done; or the pod or its controller is not told why.
+// test-cluster (verdict_test.go): cleave ends a bystander or a pod that has not started, but for one of a ReplicaSet
+// after each eviction; an evicted Job loses more than one attempt or counts as done; or the pod or its controller is not told why.
 //
 // test-cluster-writers: with cleave one of eight bystanders is evicted, is restarted or has a write fail; or a pod that writes
 // is not stopped.
@@ -20,8 +20,9 @@
 //
 // test-cluster-wait: cleave's metrics show no wait, a pass of the kubelet takes more than 17 s, or a bystander is harmed.
 //
-// test-cluster-random (package random): a workload is worse with cleave than on the plain node, and again when its scenario is
-// repeated. Each scenario runs for 90 s, on disks of 4 GiB, and a second plain node shows the noise. cleave restarts without its
+// test-cluster-random (package random): a workload that the promise covers is worse with cleave than on the plain node, and again
+// when its scenario is repeated.
+// Each scenario runs for 90 s, on disks of 4 GiB, and a second plain node shows the noise. cleave restarts without its
 // history after the old data is written. With 40 scenarios or more, bystanders may lose at most half as many pods as on the plain node.
 //
 // test-cluster-pools: a pool without a spare node is closed for longer than the plain one, or more pods of another team end or wait.

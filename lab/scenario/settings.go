@@ -140,7 +140,7 @@ func (p *parser) cleave(c *Cleave) func(*yaml.Node, string) {
 			{"leftovers", p.boolean(&c.Leftovers)},
 			{"options", p.named(func(name, n *yaml.Node, path string) {
 				if _, ok := options.FieldByName(name.Value); !ok {
-					p.Fault(name, path, "is not an option; docs/internals/engine.md lists them")
+					p.Fault(name, path, "is not an option; engine/options.go lists them")
 					return
 				}
 				var on bool

@@ -42,6 +42,7 @@
 // An unmounted disk looks like an empty root, and another node's disk like one full of garbage. So before each write the fence
 // compares each root's marker and filesystem UUID with the database. Device numbers change when a disk is attached again.
 // containerd's identity is checked too, because another containerd would remove every snapshot that it does not know.
+// Only a start of containerd after a move overrides the fence, since that knows whether a disk is mounted.
 //
 // # Usage
 //
@@ -57,7 +58,9 @@
 //
 // When containerd unpacks layers in parallel, it writes deletions correctly only into an overlay (CTD-34). So each such layer is
 // an overlay on the folder empty. Parent folders that a layer has no entry for get mode 0755 and belong to root, as with
-// containerd's overlayfs. ID mappings arrive as labels, so only exact mappings are accepted. Layers on both roots can't be mapped
+// containerd's overlayfs; parallelUnpack: false avoids that.
+//
+// ID mappings arrive as labels, so only exact mappings are accepted. Layers on both roots can't be mapped
 // together.
 //
 // # What a crash leaves
