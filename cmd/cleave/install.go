@@ -48,9 +48,10 @@ sockets exchange their names. --snapshotter split sets up only the split
 snapshotter, after "cleave snapshotter init", and moves nothing.
 
 --offline is for images and user data. It writes the files and enables the
-units, but starts and checks nothing. When the node starts, a unit checks that
-it works, and uninstalls cleave otherwise. With --root all paths are below that
-folder.`
+units, but starts and checks nothing. Only for a move on a node that has not
+joined does it restart a running containerd. When the node starts, a unit checks
+that it works, and uninstalls cleave otherwise. With --root all paths are below
+that folder.`
 
 func installCommand() *cobra.Command {
 	var yes, resume, revert, redirect, offline, firstBoot bool
