@@ -186,7 +186,7 @@ func suites() []row {
 			{"RUNS", "3", "how often each case runs"},
 			{"NODES", "2", "how many pairs of nodes play side by side for each form"},
 			{"CASES", ".*", "a pattern for the cases, such as 'unpack.*'"},
-			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case; bef757a6 needs 125"},
+			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case"},
 			{"AGAIN", "", "an absolute path for a FIFO: the cluster stays, and plays each pattern of cases that is written there"},
 		},
 		steps: []step{goTest{
@@ -208,7 +208,7 @@ func suites() []row {
 			{"RUNS", "1", "how often each case runs that disturbs a wait"},
 			{"DISTURBED", "cri-single", "a pattern for the modes and layouts of those"},
 			{"CASES", "fallocate.*|memory|kubelet-restart|handover|kill", "a pattern for the cases"},
-			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case; bef757a6 needs 125"},
+			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case"},
 			{"AGAIN", "", "an absolute path for a FIFO: the cluster stays, and plays each pattern of cases that is written there"},
 		},
 		steps: []step{goTest{
