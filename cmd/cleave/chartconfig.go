@@ -44,6 +44,15 @@ func askingChartPod(ofNode config.Config) (config.Config, error) {
 	return ofNode, nil
 }
 
+// controllingChartPod gives a command the control socket of the chart's pod, if the daemon runs there. That daemon does not
+// read the node's state directory.
+func controllingChartPod(ofNode config.Config) (config.Config, error) {
+	if socket, _ := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path()); socket != "" {
+		ofNode.Control.Endpoint = config.Endpoint(socket)
+	}
+	return ofNode, nil
+}
+
 // withChart is [chartConfig] with the control socket of the chart's pod, so that a prune appears in its timeline.
 func withChart(sent []byte, ofNode config.Config) (config.Config, error) {
 	socket, runs := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path())

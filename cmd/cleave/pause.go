@@ -30,7 +30,9 @@ func resumeCommand() *cobra.Command {
 }
 
 func switchCommand(name, short string, pause bool) *cobra.Command {
-	return showCommand(name, short, func(ctx context.Context, cfg config.Config) (page, error) {
+	cmd, s := showOf(name, short, cobra.NoArgs, func(ctx context.Context, cfg config.Config, _ []string) (page, error) {
 		return reclaiming.AskPause(ctx, cfg, pause)
 	}, "control")
+	s.chart = controllingChartPod
+	return cmd
 }

@@ -118,6 +118,18 @@ func TestPod(t *testing.T) {
 			t.Errorf("the node had these daemons in turn: %s", got)
 		}
 	})
+	t.Run("a pause on the node reaches the pod", func(t *testing.T) {
+		const program = "/run/tools/cleave"
+		r.cos.sh(t, "mkdir /run/tools; mount -t tmpfs tmpfs /run/tools; cp /proc/$(pgrep -f 'serve-po[d]')/exe "+program)
+		defer r.cos.sh(t, "umount /run/tools; rmdir /run/tools")
+		for _, command := range []string{"pause", "resume"} {
+			r.cos.sh(t, program+" "+command)
+			status := r.do(t, r.plugin, "cos")
+			if isPaused := strings.Contains(status, "nothing: paused"); isPaused != (command == "pause") {
+				t.Errorf("after %s the pod says:\n%s", command, status)
+			}
+		}
+	})
 	<-mayDeleteImages
 	t.Run("reclaim and eviction", r.testEviction)
 	t.Run("helm uninstall leaves nothing", func(t *testing.T) {
