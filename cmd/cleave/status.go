@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/api/ask"
 	"github.com/cleave-cri/cleave/internal/api/inspect"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/live"
@@ -75,6 +76,7 @@ func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer api.P
 		return nil, err
 	}
 	s = inspect.WithHidden(ctx, s)
+	s.Undone = append(s.Undone, install.Suspended(ctx, cfg)...)
 	if now := time.Now(); o.since > 0 {
 		s = ask.Since(ctx, peer, s, cfg.StateDir, now.Add(-o.since), now)
 	}
@@ -109,7 +111,7 @@ func verdict(cmd *cobra.Command) {
 			return cmd.Help()
 		}
 		if err == nil && *output == "text" {
-			fmt.Fprintln(cmd.OutOrStdout(), "\n`cleave --help` lists all commands.")
+			fmt.Fprintln(cmd.OutOrStdout(), "\n`cleave --help` lists the main commands.")
 		}
 		return err
 	}

@@ -85,10 +85,13 @@ func TestMove(t *testing.T) {
 		n := b.join(t, "bypassed-"+f.name, f, nodeSpec{})
 		n.sh("cleave bypass")
 		n.says("cleave doctor", `warn +mode crio +the pass-through[^\n]*\n?[^\n]*cleave bypass --off`)
+		n.says("cleave doctor", `warn +control socket[^\n]*\n?[^\n]*cleave bypass --off`)
+		n.says("cleave", `\nUNDONE the pass-through serves in place of cleave`)
 		n.sh("systemctl kill -s STOP cleave-snapshotter")
 		n.says("cleave status | head -1", "^STOP .*snapshotter does not answer")
 		n.sh("systemctl kill -s CONT cleave-snapshotter; cleave bypass --off")
 		n.says("cleave doctor", `pass +mode crio`)
+		n.sh("if cleave | grep UNDONE; then false; fi")
 		n.sh("cleave uninstall --yes --restart-pods --purge; test $(ls /mnt/second) = lost+found")
 	})
 	each("inherited", append(two, plainMount), func(t *testing.T, f form) {
@@ -207,6 +210,9 @@ func (n lifeNode) killInstalls(used, unused string) {
 		works("after a kill at " + out)
 		command = "cleave install --yes --resume"
 		done = n.out("test -e /var/lib/cleave/install/journal.json || echo done") != ""
+		if isSaid := strings.Contains(n.out("cleave"), "an install or uninstall is unfinished"); isSaid == done {
+			n.t.Errorf("the install is complete: %t; the verdict calls it unfinished: %t", done, isSaid)
+		}
 	}
 	if harm := n.harmed("old"); len(harm) > 0 || kills < 10 {
 		n.t.Errorf("%d kills, and the running pod is %v", kills, harm)

@@ -35,6 +35,9 @@ import (
 // askTimeout bounds a question to the runtime or to the running cleave.
 const askTimeout = 5 * time.Second
 
+// endBypass is the remedy while the pass-through runs, which may have started by itself.
+const endBypass = "run `cleave bypass --off`; `journalctl -u cleave` says why cleave has stopped"
+
 // Examine runs all checks of `cleave doctor` for a configuration. Nothing on the node is changed, and no running
 // cleave is needed. One cause gives one result: the checks that depend on it are skipped. fixedRuntime is as in
 // [inspect.LookOptions].
@@ -85,7 +88,11 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 			noCleave = "cleave is not running"
 		}
 	}
-	e.run(ctx, noCleave, unixsock.CheckAnswers("control socket", "cleave", socket, "start `cleave serve`", doctor.Warn), unixsock.CheckDescriptors(statefile.Owner(cfg.StateDir)))
+	startCleave := "start `cleave serve`"
+	if absent && install.Bypassed(ctx, cfg) {
+		startCleave = install.BypassedText + ": " + endBypass
+	}
+	e.run(ctx, noCleave, unixsock.CheckAnswers("control socket", "cleave", socket, startCleave, doctor.Warn), unixsock.CheckDescriptors(statefile.Owner(cfg.StateDir)))
 	e.run(ctx, cmp.Or(noCleave, noRuntime), unixsock.CheckSameAccess("socket access", own, runtime))
 	through := e.run(ctx, cmp.Or(noCleave, noRuntime),
 		doctor.Check{Name: "cleave to runtime", Run: func(ctx context.Context) doctor.Result { return checkThrough(ctx, own) }})
@@ -120,11 +127,10 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 			r.Remedy = "first make cleave run, as `cleave install` does, or the kubelet won't start; then " + r.Remedy
 		}
 		if r.Check == "mode crio" && cfg.Mode == config.ModeCRIO && passesThrough(ctx, own) {
-			r = doctor.Failed("the pass-through serves in place of cleave, so the kubelet does not see its disks and evicts nothing for them",
+			r = doctor.Failed(install.BypassedText+", so the kubelet does not see its disks and evicts nothing for them",
 				"run `cleave bypass --off`, and restart the kubelet if it has started meanwhile; `journalctl -u cleave` says why cleave has stopped")
 			if install.Diverted() {
-				r = doctor.Warned("the pass-through serves in place of cleave, so the kubelet is connected to containerd and sees one disk",
-					"run `cleave bypass --off`; `journalctl -u cleave` says why cleave has stopped")
+				r = doctor.Warned(install.BypassedText+", so the kubelet is connected to containerd and sees one disk", endBypass)
 			}
 			r.Check = "mode crio"
 		}

@@ -77,7 +77,7 @@ func (d Disks) Mismatch(ctx context.Context) (what, remedy string) {
 	// Not in [ReadDisks], which each status calls: this takes the journal's lock for a moment.
 	i := &Installer{cfg: d.cfg, out: io.Discard}
 	if err := i.installer().Ready(); errors.Is(err, transaction.ErrUnfinished) {
-		return "an install or uninstall is unfinished", "before anything else, run `cleave install --yes --resume`; `cleave install` shows what else you can do"
+		return unfinishedText, "before anything else, run `cleave install --yes --resume`; `cleave install` shows what else you can do"
 	}
 	has := d.has
 	if has.layout == nil {

@@ -2,13 +2,16 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
 // Undone lists what `cleave install` has set up and is no longer in effect. k is the running kubelet and images the runtime's
@@ -42,6 +45,32 @@ func (i *Installer) Undone(ctx context.Context) []string {
 		k = &s
 	}
 	return Undone(i.cfg, k, i.node.imageFolder(ctx))
+}
+
+// The two ways in which an install is suspended.
+const (
+	unfinishedText = "an install or uninstall is unfinished"
+	// BypassedText says that calls go to containerd unchanged.
+	BypassedText = "the pass-through serves in place of cleave"
+)
+
+// Suspended lists what keeps an install from working and is unknown to the daemon: an interrupted change, and a bypass. It takes
+// the journal's lock for a moment, so it is for commands, and not for each scrape.
+func Suspended(ctx context.Context, cfg config.Config) (out []string) {
+	i := &Installer{cfg: cfg, out: io.Discard}
+	if errors.Is(i.installer().Ready(), transaction.ErrUnfinished) {
+		out = append(out, unfinishedText)
+	}
+	if Bypassed(ctx, cfg) {
+		out = append(out, BypassedText)
+	}
+	return out
+}
+
+// Bypassed reports whether cleave is installed, and the pass-through runs in its place.
+func Bypassed(ctx context.Context, cfg config.Config) bool {
+	_, err := (&Installer{cfg: cfg, out: io.Discard}).record()
+	return err == nil && started(ctx, systemd.Passthrough)
 }
 
 // bypasses says which calls of a kubelet don't go to an endpoint; empty if all do.
