@@ -87,13 +87,10 @@ type Advice struct {
 // hasValuesToSet reports whether the cluster has room for the changes, and the advice says how to make them.
 func (a Advice) hasValuesToSet() bool { return a.Patch != nil || a.PodSpec != nil }
 
-// reliesOnRequest reports whether the workload was evicted, and its present or advised request is to prevent the next eviction.
+// reliesOnRequest reports whether a request is to protect the workload: an advised one, or after an eviction its present one.
 func (a Advice) reliesOnRequest() bool {
-	if a.Critical || !slices.Contains(a.LowerBound, Evicted) {
-		return false
-	}
-	needsNoChange := a.Changes == "" && a.NoPatch == ""
-	return needsNoChange || a.hasValuesToSet()
+	needsNoChange := a.Changes == "" && a.NoPatch == "" && !a.Critical
+	return a.hasValuesToSet() || needsNoChange && slices.Contains(a.LowerBound, Evicted)
 }
 
 // planner counts the room that its earlier advice takes.

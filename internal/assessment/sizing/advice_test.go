@@ -218,8 +218,8 @@ func TestPatchesThatAddUp(t *testing.T) {
 		roomMiB int64
 		warns   bool
 	}{
-		{name: "beyond the disk", roomMiB: 250, warns: true},
-		{name: "within the disk", roomMiB: 260},
+		{name: "beyond the disk", roomMiB: 239, warns: true},
+		{name: "within the disk", roomMiB: 240},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -230,9 +230,7 @@ controllers: [{}, {kind: StatefulSet, metadata: {namespace: shop, name: db}, spe
 			var db podusage.Object
 			decode(t, "{metadata: {namespace: shop, name: db-0, ownerReferences: [{kind: StatefulSet, name: db, controller: true}]}, spec: {nodeName: a, containers: [{name: app}]}}", &db)
 			c.Pods = append(c.Pods, db)
-			evicted := week(100)
-			evicted.EvictedAt = evicted.LastSeen
-			c.Usage["a"] = NodeUsage{RoomBytes: new(tc.roomMiB * mib), Workloads: map[string]Usage{web: evicted, "StatefulSet shop/db": week(80)}}
+			c.Usage["a"] = NodeUsage{RoomBytes: new(tc.roomMiB * mib), Workloads: map[string]Usage{web: week(120), "StatefulSet shop/db": week(80)}}
 
 			all := Advise(c, Options{MinObserved: Typical})
 			if len(all) != 2 || all[0].Name != "web" {
@@ -241,7 +239,7 @@ controllers: [{}, {kind: StatefulSet, metadata: {namespace: shop, name: db}, spe
 			if all[0].Patch == nil || all[1].Patch == nil {
 				t.Errorf("want two patches: %+v", all)
 			}
-			if warns := strings.Contains(strings.Join(all[0].Notes, ""), "on a, where they would add up to 256.0Mi"); warns != tc.warns {
+			if warns := strings.Contains(strings.Join(all[0].Notes, ""), "on a, where they would add up to 240.0Mi"); warns != tc.warns {
 				t.Errorf("the notes of web are %q", all[0].Notes)
 			}
 		})
