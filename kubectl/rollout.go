@@ -67,7 +67,7 @@ func (c *Cluster) Rollout(ctx context.Context, w io.Writer, resume bool) error {
 	return nil
 }
 
-// writeAttention names the nodes whose pod can't run, and those that are blocked, undone or unfit by its last event.
+// writeAttention names the nodes whose pod can't run, and those that are blocked, undone, unfit or unmanaged by its last event.
 func (c *Cluster) writeAttention(ctx context.Context, w io.Writer, leases []lease.Lease, pods map[string]*corev1.Pod) error {
 	var events corev1.EventList
 	err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", c.namespace, "events").Param("fieldSelector", "source="+gateway.EventSource), &events)
@@ -84,7 +84,7 @@ func (c *Cluster) writeAttention(ctx context.Context, w io.Writer, leases []leas
 			fmt.Fprintf(w, "%s: %s\n", node, fault)
 		case pods[node].Status.Phase == corev1.PodPending && time.Since(pods[node].CreationTimestamp.Time) > startWithin:
 			fmt.Fprintf(w, "%s: %s\n", node, notServing(*pods[node]))
-		case s == gateway.Blocked || s == gateway.Undone || s == gateway.Unfit:
+		case slices.Contains([]gateway.State{gateway.Blocked, gateway.Undone, gateway.Unfit, gateway.Unmanaged}, s):
 			fmt.Fprintf(w, "%s is %s:\n  %s\n", node, strings.ToLower(e.Reason), strings.ReplaceAll(e.Message, "\n", "\n  "))
 		}
 	}

@@ -109,5 +109,5 @@ func (s *Store) checkOneSnapshotter(ctx context.Context) doctor.Result {
 		uses = append(uses, fmt.Sprintf("%d on %s", counts[name], name))
 	}
 	return doctor.Warned(fmt.Sprintf("containers use %d snapshotters: %s", len(counts), strings.Join(uses, ", ")),
-		"set one snapshotter for all runtimes in containerd's configuration, and recreate the other pods to move them")
+		"recreate the pods that are older than the last change of snapshotter; if containerd's runtimes name different snapshotters, give them one first")
 }

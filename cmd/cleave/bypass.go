@@ -11,7 +11,7 @@ func bypassCommand() *cobra.Command {
 	var inPlaceOf, divertTo string
 	cmd := &cobra.Command{
 		Use:   "bypass",
-		Short: "Replace cleave by a plain pass-through, or undo that with --off",
+		Short: "If you suspect cleave: pass all calls to containerd unchanged, until --off",
 		Long: `Replace cleave.service by cleave-passthrough.service, which forwards all calls
 to the runtime unchanged: without configuration, corrections and measuring.
 systemd does the same when cleave can't be started. Calls in flight have 10

@@ -60,7 +60,7 @@ func shortenHelp(root *cobra.Command) {
 		cmd.Long = cmp.Or(cmd.Annotations[shortText], cmd.Long)
 		printHelp(cmd, args)
 		if commands > 0 {
-			fmt.Fprintf(cmd.OutOrStdout(), "Use \"cleave help --all\" for %d more commands, such as images, top and dump.\n", commands)
+			fmt.Fprintf(cmd.OutOrStdout(), "Use \"cleave help --all\" for %d more commands, such as top, images, and dump for a bug report.\n", commands)
 		}
 		if flags > 0 {
 			fmt.Fprintf(cmd.OutOrStdout(), "\nUse \"cleave help --all %s\" for %d more flags.\n", cmd.Name(), flags)

@@ -68,7 +68,7 @@ func installCommand() *cobra.Command {
 	}
 	s := settingsFlags(cmd, "mode")
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
-	cmd.Flags().BoolVar(&resume, "resume", false, "complete an interrupted run")
+	cmd.Flags().BoolVar(&resume, "resume", false, "complete an interrupted run; it needs no flag but --yes")
 	cmd.Flags().BoolVar(&revert, "revert", false, "undo an interrupted run")
 	cmd.Flags().StringVar(&images, "images", "", "`folder` on another disk for images: their downloads, layers and databases")
 	cmd.Flags().StringVar(&containers, "containers", "", "`folder` on another disk for what containers write")

@@ -352,5 +352,6 @@ func (t Timeline) WriteText(w io.Writer, now time.Time) error {
 	}{{"what happened", t.Week.Kubelet}, {"cleave, in dry run", t.Week.Cleave}} {
 		out.Printf("%-26s  %12d   %d (%s)\n", row.name, row.sum.Pods, row.sum.Images, termtext.Bytes(uint64(max(0, row.sum.ImageBytes))))
 	}
+	out.Printf("That covers only the time in mode observe.\n")
 	return out.Err()
 }

@@ -21,6 +21,8 @@ func (t *teller) verdict() string {
 		return fmt.Sprintf("It may have been the cause: %d shortages in a row have come and gone with a pod of %s.", t.found.Times, t.workload())
 	case t.found.Role == episode.Bystander:
 		return "It was probably a bystander."
+	case t.found.Ground == episode.Chosen:
+		return "It was one of the causes, but something else has grown more."
 	}
 	return "What remains does not show whether it was the cause."
 }
@@ -29,7 +31,7 @@ func (t *teller) verdict() string {
 func (t *teller) ground() {
 	switch t.found.Ground {
 	case episode.Chosen:
-		t.inferred("cleave evicts only a pod that has taken the room.")
+		t.inferred("cleave evicts only a pod that has taken much of the space.")
 	case episode.Grew:
 		t.growth(t.found.Growth)
 	case episode.StayedShort:
