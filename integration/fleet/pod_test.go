@@ -119,11 +119,8 @@ func TestPod(t *testing.T) {
 		}
 	})
 	t.Run("a pause on the node reaches the pod", func(t *testing.T) {
-		const program = "/run/tools/cleave"
-		r.cos.sh(t, "mkdir /run/tools; mount -t tmpfs tmpfs /run/tools; cp /proc/$(pgrep -f 'serve-po[d]')/exe "+program)
-		defer r.cos.sh(t, "umount /run/tools; rmdir /run/tools")
 		for _, command := range []string{"pause", "resume"} {
-			r.cos.sh(t, program+" "+command)
+			r.cos.sh(t, "/opt/cleave "+command)
 			status := r.do(t, r.plugin, "cos")
 			if isPaused := strings.Contains(status, "nothing: paused"); isPaused != (command == "pause") {
 				t.Errorf("after %s the pod says:\n%s", command, status)
