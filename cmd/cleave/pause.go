@@ -15,9 +15,10 @@ func pauseCommand() *cobra.Command {
 and a pod that is already terminating is not kept. Calls of the kubelet are
 served as before, with corrected figures, and containerd's own garbage
 collection continues. The pause lasts until ` + "`cleave resume`" + `, also across
-restarts, and can be set while cleave is not running. To pause many nodes, give
-them a label or an annotation instead: kubectl annotate node --all
-cleave-cri.github.io/pause=true; remove it to resume.
+restarts, and can be set while cleave is not running. With the chart's proxy=false
+it ends with the pod. There, or for many nodes, use a label or an annotation
+instead: kubectl annotate node --all cleave-cri.github.io/pause=true; remove
+it to resume.
 
 The kubelet still evicts. During a pause no pull is stopped, and the replacements
 of evicted pods may start. If kube.admission or kube.taint is set, it still keeps

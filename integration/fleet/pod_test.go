@@ -119,8 +119,12 @@ func TestPod(t *testing.T) {
 		}
 	})
 	t.Run("a pause on the node reaches the pod", func(t *testing.T) {
+		contains(t, r.cos.sh(t, "/opt/cleave"), "cleave runs only in the chart's pod")
 		for _, command := range []string{"pause", "resume"} {
-			r.cos.sh(t, "/opt/cleave "+command)
+			said := r.cos.sh(t, "/opt/cleave "+command)
+			if warns := strings.Contains(said, "kept in the chart's pod"); warns != (command == "pause") {
+				t.Errorf("%s says:\n%s", command, said)
+			}
 			status := r.do(t, r.plugin, "cos")
 			if isPaused := strings.Contains(status, "nothing: paused"); isPaused != (command == "pause") {
 				t.Errorf("after %s the pod says:\n%s", command, status)

@@ -68,7 +68,7 @@ func suites() []row {
 		steps: []step{goTest{name: "oracle-long", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 60m", args: "-steps 200000 -seed ${ORACLESEED}"}},
 	}, {
 		name: "test-matrix", aliases: []string{"matrix"}, about: "Five kubelets, five containerds, two modes, by pairs; writes docs/compatibility.md",
-		takes: "20 min", root: true,
+		takes: "7 min", root: true,
 		peers: kubernetes("kubelet-1.34", "kubelet-1.35", "kubelet-1.36", "kubelet-1.38",
 			"containerd-1.7", "shim-1.7", "containerd-2.1", "shim-2.1", "containerd-2.2", "shim-2.2", "containerd-2.3", "shim-2.3"),
 		vars:    []variable{{"CELLS", ".*", "patterns for KUBELET/CONTAINERD/CONFIG/MODE"}},

@@ -31,7 +31,7 @@ type Paused struct {
 func (p Paused) WriteText(w io.Writer, _ time.Time) error {
 	out := termtext.NewWriter(w)
 	if p.Stopped {
-		out.Printf("No cleave runs; this holds for the next one.\n")
+		out.Printf("No cleave runs; this holds for the next one on the host, but not for the chart's pod with proxy=false.\n")
 	}
 	switch {
 	case p.Why == "":

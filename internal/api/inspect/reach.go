@@ -14,7 +14,9 @@ import (
 	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/api/ask"
+	"github.com/cleave-cri/cleave/internal/api/gateway"
 	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/lib/inpod"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 )
@@ -73,6 +75,8 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (api.Peer, err
 		return nil, ErrNotRoot
 	case !errors.Is(err, api.ErrNotRunning):
 		why = "The cleave on " + string(socket) + " does not answer"
+	case chartPodServes():
+		why = "cleave runs only in the chart's pod, which `kubectl cleave NODE` asks"
 	}
 	found, err := FindNode(ctx, cfg, o.FixedRuntime)
 	if daemon != nil && (err != nil || found.Config.Runtime.Endpoint.String() != daemon.Runtime.Endpoint) {
@@ -96,6 +100,12 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (api.Peer, err
 		routes["GET "+api.PlanPath] = api.Without(func(ctx context.Context) (any, error) { return ask.FetchPlan(ctx, socket) })
 	}
 	return routes, nil
+}
+
+// chartPodServes reports whether the node's daemon is in the chart's pod.
+func chartPodServes() bool {
+	socket, _ := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path())
+	return socket != ""
 }
 
 // awaitingRuntime returns the status of a cleave that was started while the runtime was down, and so knows no pods: it acts

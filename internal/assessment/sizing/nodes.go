@@ -35,7 +35,7 @@ func (c *Cluster) overfills(w *workload, need int64, nodes []*corev1.Node) strin
 		return ""
 	}
 	largest := slices.MaxFunc(nodes, func(a, b *corev1.Node) int { return cmp.Compare(c.room(a), c.room(b)) })
-	return fmt.Sprintf("the disks have room for %d of its %d pods of %s: beside the host's own data and the images in use, the largest, on %s, has %s. Free space there, or move its data to a PersistentVolumeClaim",
+	return fmt.Sprintf("the disks have room for %d of its %d pods of %s: beside the host's own data and the images in use, the largest, on %s, has %s above the kubelet's threshold. Free space there, or move its data to a PersistentVolumeClaim",
 		pods, w.replicas(), size(need), termtext.Name(largest.Name), size(c.room(largest)))
 }
 
@@ -43,7 +43,7 @@ func (c *Cluster) overfills(w *workload, need int64, nodes []*corev1.Node) strin
 func (c *Cluster) overpromised(w *workload, requested map[string]int64) (notes []string) {
 	for _, n := range c.nodesFor(w) {
 		if w.nodes[n.Name] && requested[n.Name] > c.room(n) {
-			return []string{fmt.Sprintf("requests can't protect it on %s, where they would add up to %s, and the disk has %s beside the host's own data and the images in use. Free space there, or reserve the difference with the kubelet's systemReserved",
+			return []string{fmt.Sprintf("requests can't protect it on %s, where they would add up to %s, and the disk has %s above the kubelet's threshold, beside the host's own data and the images in use. Free space there, or reserve the difference with the kubelet's systemReserved",
 				termtext.Name(n.Name), size(requested[n.Name]), size(c.room(n)))}
 		}
 	}

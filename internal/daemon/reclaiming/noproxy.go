@@ -12,6 +12,7 @@ import (
 
 // WithoutProxy gives reclaim what stands in for the kubelet's calls: the pods' specs, containerd's events and NRI.
 func (r *Service) WithoutProxy(events *snapshot.Reader) {
+	r.inPod = true
 	reclaimer.WithoutProxy(r.reclaimer, &prune.Demand{Node: r.opt.Node}, events.ImageRemovals)
 	if refuses := r.admission.ByContainers(); refuses != nil {
 		r.gate = &nri.Gate{

@@ -85,6 +85,8 @@ type Service struct {
 	messenger *messenger
 	mover     *evict.Mover
 	announcer *diskpressure.Announcer
+	// inPod says that it runs in the chart's pod, without the proxy.
+	inPod bool
 	// gate holds pods back without the proxy; else it is nil.
 	gate *nri.Gate
 	// shadow compares what the kubelet did with what cleave would have done. It is opened with the files, and only in mode observe.

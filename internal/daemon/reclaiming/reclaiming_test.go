@@ -3,9 +3,14 @@ package reclaiming
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -17,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict/statedir"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
+	"github.com/cleave-cri/cleave/internal/lib/statefile"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -145,5 +151,44 @@ func TestPauseWithoutCleave(t *testing.T) {
 	answer, err := r.Pause(t.Context(), evict.PauseRequest{Pause: true})
 	if got, ok := answer.(evict.Paused); err != nil || !ok || got.Problem == "" || r.Status().Paused == "" {
 		t.Errorf("%+v, %v", answer, err)
+	}
+}
+
+// A daemon in the chart's pod answers, and does not use the host's state directory. One on the host has locked it.
+func TestResumeEndsAStoredPause(t *testing.T) {
+	t.Parallel()
+	for name, isLocked := range map[string]bool{"in a pod": false, "on the host": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg := config.Default()
+			cfg.StateDir = t.TempDir()
+			cfg.Control.Endpoint = config.Endpoint(filepath.Join(cfg.StateDir, "s"))
+			if err := memory.WritePause(cfg.StateDir, memory.Pause{Since: new(time.Now())}); err != nil {
+				t.Fatal(err)
+			}
+			if isLocked {
+				lock, err := statefile.LockFolder(cfg.StateDir)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer lock.Close() //nolint:errcheck // the test is over
+			}
+			listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", cfg.Control.Endpoint.Path())
+			if err != nil {
+				t.Fatal(err)
+			}
+			daemon := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				fmt.Fprint(w, "{}")
+			})}}
+			daemon.Start()
+			defer daemon.Close()
+
+			if _, err := AskPause(t.Context(), cfg, false); err != nil {
+				t.Fatal(err)
+			}
+			if kept, _, err := memory.ReadPause(cfg.StateDir); err != nil || (kept.Since != nil) != isLocked {
+				t.Errorf("kept is %+v, %v", kept, err)
+			}
+		})
 	}
 }

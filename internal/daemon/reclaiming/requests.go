@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
@@ -62,21 +64,32 @@ func (r *Service) Pause(_ context.Context, request evict.PauseRequest) (any, err
 	out := evict.Paused{Asked: request.Pause, Why: state.Reason()}
 	if err != nil {
 		out.Problem = err.Error()
+	} else if r.inPod && request.Pause {
+		out.Problem = "it is kept in the chart's pod, and lost with that. For a lasting pause, annotate the node as `cleave pause --help` shows"
 	}
 	return out, nil
 }
 
 // AskPause begins or ends a pause of reclaim and evictions on this node. If no cleave runs, the
-// pause holds for the next one.
+// pause holds for the next one on the host.
 func AskPause(ctx context.Context, cfg config.Config, pause bool) (out evict.Paused, _ error) {
 	socket := cfg.Control.Endpoint.Path()
 	err := api.Send(ctx, socket, http.MethodPost, api.PausePath, evict.PauseRequest{Pause: pause}, &out)
-	if !errors.Is(err, api.ErrNotRunning) {
-		return out, api.Asked("pause or resume", socket, err)
+	if errors.Is(err, api.ErrNotRunning) {
+		return storePause(cfg, pause)
 	}
+	// The chart's pod has a state directory of its own. A pause in the host's would return with the next install.
+	if _, missing := os.Stat(filepath.Join(cfg.StateDir, memory.PauseFile)); !pause && missing == nil {
+		_, _ = storePause(cfg, false) //nolint:errcheck // a daemon on the host has locked the directory, and has ended the pause itself
+	}
+	return out, api.Asked("pause or resume", socket, err)
+}
+
+// storePause writes a pause into a state directory that no daemon uses.
+func storePause(cfg config.Config, pause bool) (out evict.Paused, _ error) {
 	lock, err := statefile.LockFolder(cfg.StateDir)
 	if err != nil {
-		return out, fmt.Errorf("cleave does not answer on %s, and its state can't be changed: %w", socket, err)
+		return out, fmt.Errorf("cleave does not answer on %s, and its state can't be changed: %w", cfg.Control.Endpoint.Path(), err)
 	}
 	defer lock.Close() //nolint:errcheck // it ends with the process at the latest
 	var p evict.PauseState
