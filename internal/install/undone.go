@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/internal/lib/wait"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
@@ -54,23 +56,34 @@ const (
 	BypassedText = "the pass-through serves in place of cleave"
 )
 
+// suspendedWithin is how long [Suspended] waits for the state directory and for systemd, either of which may hang.
+const suspendedWithin = 2 * time.Second
+
 // Suspended lists what keeps an install from working and is unknown to the daemon: an interrupted change, and a bypass. It takes
 // the journal's lock for a moment, so it is for commands, and not for each scrape.
-func Suspended(ctx context.Context, cfg config.Config) (out []string) {
-	i := &Installer{cfg: cfg, out: io.Discard}
-	if errors.Is(i.installer().Ready(), transaction.ErrUnfinished) {
-		out = append(out, unfinishedText)
-	}
-	if Bypassed(ctx, cfg) {
-		out = append(out, BypassedText)
-	}
-	return out
+func Suspended(ctx context.Context, cfg config.Config) []string {
+	ctx, cancel := context.WithTimeout(ctx, suspendedWithin)
+	defer cancel()
+	all, _ := wait.Call(ctx, func() (found []string, _ error) { //nolint:errcheck // then nothing is known
+		i := &Installer{cfg: cfg, out: io.Discard}
+		if errors.Is(i.installer().Ready(), transaction.ErrUnfinished) {
+			found = append(found, unfinishedText)
+		}
+		if Bypassed(ctx, cfg) {
+			found = append(found, BypassedText)
+		}
+		return found, nil
+	})
+	return all
 }
 
 // Bypassed reports whether cleave is installed, and the pass-through runs in its place.
 func Bypassed(ctx context.Context, cfg config.Config) bool {
-	_, err := (&Installer{cfg: cfg, out: io.Discard}).record()
-	return err == nil && started(ctx, systemd.Passthrough)
+	if _, err := (&Installer{cfg: cfg, out: io.Discard}).record(); err != nil {
+		return false
+	}
+	unit, err := properties(ctx, systemd.Passthrough, "ActiveState")
+	return err == nil && unit["ActiveState"] == "active"
 }
 
 // bypasses says which calls of a kubelet don't go to an endpoint; empty if all do.
