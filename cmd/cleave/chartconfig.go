@@ -4,11 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/api/gateway"
-	"github.com/cleave-cri/cleave/internal/lib/inpod"
+	"github.com/cleave-cri/cleave/internal/api/inspect"
 )
 
 // chartFile is the configuration in the chart's pod.
@@ -16,12 +14,11 @@ const chartFile = "/config/config.yaml"
 
 // withChartPod is the configuration for a command that is run on the node: that of the chart's pod, if the daemon runs there.
 func withChartPod(ofNode config.Config) (config.Config, error) {
-	control := config.Default().Control.Endpoint.Path()
-	socket, _ := inpod.Find(gateway.DaemonCommand, control)
-	if socket == "" {
+	pod := inspect.FindChartPod()
+	if pod.Socket == "" {
 		return ofNode, nil
 	}
-	text, err := os.ReadFile(strings.TrimSuffix(socket, control) + chartFile)
+	text, err := os.ReadFile(pod.Root + chartFile)
 	if err != nil {
 		return config.Config{}, fmt.Errorf("read the configuration of cleave's pod, which says what to keep: %w; use `kubectl cleave prune`, or --config", err)
 	}
@@ -47,18 +44,18 @@ func askingChartPod(ofNode config.Config) (config.Config, error) {
 // controllingChartPod gives a command the control socket of the chart's pod, if the daemon runs there. That daemon does not
 // read the node's state directory.
 func controllingChartPod(ofNode config.Config) (config.Config, error) {
-	if socket, _ := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path()); socket != "" {
-		ofNode.Control.Endpoint = config.Endpoint(socket)
+	if pod := inspect.FindChartPod(); pod.Socket != "" {
+		ofNode.Control.Endpoint = config.Endpoint(pod.Socket)
 	}
 	return ofNode, nil
 }
 
 // withChart is [chartConfig] with the control socket of the chart's pod, so that a prune appears in its timeline.
 func withChart(sent []byte, ofNode config.Config) (config.Config, error) {
-	socket, runs := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path())
-	cfg, err := chartConfig(sent, ofNode, runs)
-	if socket != "" {
-		cfg.Control.Endpoint = config.Endpoint(socket)
+	pod := inspect.FindChartPod()
+	cfg, err := chartConfig(sent, ofNode, pod.Runs)
+	if pod.Socket != "" {
+		cfg.Control.Endpoint = config.Endpoint(pod.Socket)
 	}
 	return cfg, err
 }
@@ -79,10 +76,9 @@ func chartConfig(sent []byte, ofNode config.Config, chartRuns bool) (config.Conf
 // historyDir is the state directory whose history a question is about: that of the chart's pod if the daemon runs there, and no
 // flag names another.
 func (s *settings) historyDir(cfg config.Config) string {
-	control := config.Default().Control.Endpoint.Path()
-	socket, _ := inpod.Find(gateway.DaemonCommand, control)
-	if socket == "" || s.flags.Changed("state-dir") {
+	pod := inspect.FindChartPod()
+	if pod.Socket == "" || s.flags.Changed("state-dir") {
 		return cfg.StateDir
 	}
-	return strings.TrimSuffix(socket, control) + config.Default().StateDir
+	return pod.Root + config.Default().StateDir
 }

@@ -80,10 +80,10 @@ type releaseCheck struct {
 	sameCode map[string]bool
 }
 
-// code selects the files whose change outdates a result. Tests take commands from the README, and a suite
-// writes outcomes.jsonl.
+// code selects the files whose change outdates a result. Tests take commands from the README, a suite
+// writes outcomes.jsonl, and performance.md is the template of a page.
 func code() []string {
-	return []string{"--", ".", ":!CONTRIBUTING.md", ":!docs/*.md", ":!docs/*.png", ":!*/outcomes.jsonl"}
+	return []string{"--", ".", ":!CONTRIBUTING.md", ":!docs/*.md", ":!docs/*.png", ":!*/outcomes.jsonl", ":!integration/bench/performance.md"}
 }
 
 // checkRelease runs each check that has no result for this code yet. One that ONLY names runs in any case.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strings"
 	"sync/atomic"
 
 	"github.com/cleave-cri/cleave/config"
@@ -75,7 +76,7 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (api.Peer, err
 		return nil, ErrNotRoot
 	case !errors.Is(err, api.ErrNotRunning):
 		why = "The cleave on " + string(socket) + " does not answer"
-	case chartPodServes():
+	case FindChartPod().Socket != "":
 		why = "cleave runs only in the chart's pod, which `kubectl cleave NODE` asks"
 	}
 	found, err := FindNode(ctx, cfg, o.FixedRuntime)
@@ -102,10 +103,19 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (api.Peer, err
 	return routes, nil
 }
 
-// chartPodServes reports whether the node's daemon is in the chart's pod.
-func chartPodServes() bool {
-	socket, _ := inpod.Find(gateway.DaemonCommand, config.Default().Control.Endpoint.Path())
-	return socket != ""
+// A ChartPod is the chart's pod with proxy=false, as a command on its node finds it.
+type ChartPod struct {
+	// Runs says that its daemon runs.
+	Runs bool
+	// Socket leads to the daemon's control socket, and Root to the files of its container. Both are empty if the daemon does not listen.
+	Socket, Root string
+}
+
+// FindChartPod looks for the pod among the node's processes.
+func FindChartPod() ChartPod {
+	control := config.Default().Control.Endpoint.Path()
+	socket, runs := inpod.Find(gateway.DaemonCommand, control)
+	return ChartPod{Runs: runs, Socket: socket, Root: strings.TrimSuffix(socket, control)}
 }
 
 // awaitingRuntime returns the status of a cleave that was started while the runtime was down, and so knows no pods: it acts

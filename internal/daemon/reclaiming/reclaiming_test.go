@@ -157,7 +157,11 @@ func TestPauseWithoutCleave(t *testing.T) {
 // A daemon in the chart's pod answers, and does not use the host's state directory. One on the host has locked it.
 func TestResumeEndsAStoredPause(t *testing.T) {
 	t.Parallel()
-	for name, isLocked := range map[string]bool{"in a pod": false, "on the host": true} {
+	for name, tc := range map[string]struct{ isLocked, refuses, stays bool }{
+		"in a pod":              {},
+		"in a pod that refuses": {refuses: true, stays: true},
+		"on the host":           {isLocked: true, stays: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := config.Default()
@@ -166,7 +170,7 @@ func TestResumeEndsAStoredPause(t *testing.T) {
 			if err := memory.WritePause(cfg.StateDir, memory.Pause{Since: new(time.Now())}); err != nil {
 				t.Fatal(err)
 			}
-			if isLocked {
+			if tc.isLocked {
 				lock, err := statefile.LockFolder(cfg.StateDir)
 				if err != nil {
 					t.Fatal(err)
@@ -178,15 +182,19 @@ func TestResumeEndsAStoredPause(t *testing.T) {
 				t.Fatal(err)
 			}
 			daemon := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				if tc.refuses {
+					http.Error(w, errNoReclaim.Error(), http.StatusInternalServerError)
+					return
+				}
 				fmt.Fprint(w, "{}")
 			})}}
 			daemon.Start()
 			defer daemon.Close()
 
-			if _, err := AskPause(t.Context(), cfg, false); err != nil {
-				t.Fatal(err)
+			if _, err := AskPause(t.Context(), cfg, false); (err != nil) != tc.refuses {
+				t.Fatalf("the error is %v", err)
 			}
-			if kept, _, err := memory.ReadPause(cfg.StateDir); err != nil || (kept.Since != nil) != isLocked {
+			if kept, _, err := memory.ReadPause(cfg.StateDir); err != nil || (kept.Since != nil) != tc.stays {
 				t.Errorf("kept is %+v, %v", kept, err)
 			}
 		})

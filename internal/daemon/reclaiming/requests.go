@@ -76,20 +76,36 @@ func AskPause(ctx context.Context, cfg config.Config, pause bool) (out evict.Pau
 	socket := cfg.Control.Endpoint.Path()
 	err := api.Send(ctx, socket, http.MethodPost, api.PausePath, evict.PauseRequest{Pause: pause}, &out)
 	if errors.Is(err, api.ErrNotRunning) {
-		return storePause(cfg, pause)
+		if out, err = storePause(cfg, pause); err != nil {
+			return out, fmt.Errorf("cleave does not answer on %s, and its state can't be changed: %w", socket, err)
+		}
+		return out, nil
 	}
-	// The chart's pod has a state directory of its own. A pause in the host's would return with the next install.
-	if _, missing := os.Stat(filepath.Join(cfg.StateDir, memory.PauseFile)); !pause && missing == nil {
-		_, _ = storePause(cfg, false) //nolint:errcheck // a daemon on the host has locked the directory, and has ended the pause itself
+	if err != nil || pause {
+		return out, api.Asked("pause or resume", socket, err)
 	}
-	return out, api.Asked("pause or resume", socket, err)
+	return out, endStoredPause(cfg)
+}
+
+// endStoredPause follows a daemon's resume. The chart's pod has a state directory of its own, and a pause in the host's
+// would return with the next install.
+func endStoredPause(cfg config.Config) error {
+	if _, err := os.Stat(filepath.Join(cfg.StateDir, memory.PauseFile)); err != nil {
+		return nil //nolint:nilerr // no pause is stored there
+	}
+	_, err := storePause(cfg, false)
+	isOfTheDaemon := errors.Is(err, statefile.ErrFolderLocked)
+	if err != nil && !isOfTheDaemon {
+		return fmt.Errorf("the running cleave has resumed, but a pause in %s may hold for the next one: %w; run `cleave resume` again when that has started", cfg.StateDir, err)
+	}
+	return nil
 }
 
 // storePause writes a pause into a state directory that no daemon uses.
 func storePause(cfg config.Config, pause bool) (out evict.Paused, _ error) {
 	lock, err := statefile.LockFolder(cfg.StateDir)
 	if err != nil {
-		return out, fmt.Errorf("cleave does not answer on %s, and its state can't be changed: %w", cfg.Control.Endpoint.Path(), err)
+		return out, err
 	}
 	defer lock.Close() //nolint:errcheck // it ends with the process at the latest
 	var p evict.PauseState

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errFolderLocked says that another process uses the state folder.
-var errFolderLocked = errors.New("another cleave uses this state folder")
+// ErrFolderLocked says that another process uses the state folder.
+var ErrFolderLocked = errors.New("another cleave uses this state folder")
 
 const lockName = "lock"
 
@@ -51,7 +51,7 @@ func LockFolder(dir string) (*os.File, error) {
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		owner := lockOwner(path)
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			err = fmt.Errorf("%w: stop process %s first, or choose another folder (stateDir)", errFolderLocked, owner)
+			err = fmt.Errorf("%w: stop process %s first, or choose another folder (stateDir)", ErrFolderLocked, owner)
 		}
 		return nil, errors.Join(fmt.Errorf("lock the state folder %s: %w", dir, err), f.Close())
 	}
@@ -67,7 +67,7 @@ func folderFree(dir string) error {
 		return err
 	}
 	if err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
-		err = fmt.Errorf("%w: stop it first, or choose another folder (stateDir)", errFolderLocked)
+		err = fmt.Errorf("%w: stop it first, or choose another folder (stateDir)", ErrFolderLocked)
 	}
 	return errors.Join(err, f.Close())
 }
