@@ -83,8 +83,8 @@ func (n remedyNode) leave(directory string, percent int) {
 	n.sh(fmt.Sprintf(`read -r size free < <(df -k --output=size,avail %s | tail -1); fallocate -l $((free - size * %d / 100))K %[1]s/other`, directory, percent))
 }
 
-// follow runs the line of a verdict that begins with some words, as it is printed.
-func (n remedyNode) follow(verdict, words string) {
+// follow runs the line of a verdict that begins with some words, as it is printed, and returns its error.
+func (n remedyNode) follow(verdict, words string) error {
 	n.t.Helper()
 	line := regexp.MustCompile(`(?m)^(?:FIX)? +(` + words + `.*)$`).FindStringSubmatch(verdict)
 	if line == nil {
@@ -92,7 +92,7 @@ func (n remedyNode) follow(verdict, words string) {
 	}
 	out, err := n.m.Run(n.t.Context(), "sh", "-c", "exec 2>&1; "+line[1])
 	n.t.Logf("%s\n%s", line[1], out)
-	check(n.t, err)
+	return err
 }
 
 func (n remedyNode) lacks(text, pattern string) {
@@ -115,7 +115,7 @@ func TestRemediesForMemory(t *testing.T) {
 			n.leave(tc.tmpfs, 20)
 			verdict := n.await("cleave", `\(in memory: (?s:.*)root \S+ is in memory: move it to `)
 			n.lacks(verdict, "a larger disk|cleave install")
-			n.follow(verdict, "systemctl stop kubelet")
+			check(t, n.follow(verdict, `\(systemctl stop kubelet`))
 			n.runPods(1)
 			n.await("crictl imagefsinfo", tc.newRoot)
 			n.await("ls "+tc.tmpfs+"/ "+tc.tmpfs+"/containerd/ 2>&1 | grep -c io.containerd", `^0\b`)
@@ -140,10 +140,12 @@ printf '[plugins."io.containerd.cri.v1.images"]\n  snapshotter = "native"\n' >>/
 	const other = "docker.io/library/busybox:1"
 	id := strings.TrimSpace(n.sh("crictl inspecti -o go-template --template {{.status.id}} " + other + " 2>/dev/null"))
 	n.sh("ctr -n k8s.io content rm " + id)
-	n.follow(verdict, "! ctr")
-	n.sh("grep native /etc/containerd/config.toml") // an image lacks a download, so nothing was done
+	if n.follow(verdict, "! ctr") == nil {
+		t.Error("FIX reports success, although an image lacks a download")
+	}
+	n.sh("grep native /etc/containerd/config.toml") // nothing was done
 	n.sh("ctr -n k8s.io images rm " + other + " " + id)
-	n.follow(verdict, "! ctr")
+	check(t, n.follow(verdict, "! ctr"))
 	n.runPods(7)
 	n.await("ls "+disk+"/containerd/io.containerd.snapshotter.v1.native/snapshots | wc -l", `^0\b`)
 	n.lacks(n.await("cleave", "No disk is short"), "full copy")
