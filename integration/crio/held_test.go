@@ -68,7 +68,7 @@ func TestNoSilentOutage(t *testing.T) {
 	testnode.Prints(ctx, t, c.node.Cleave, `(?s)cleave evicted \S+/db-0.* 1 pod evicted`, "status", "--all")
 	c.createDatabase(ctx, t, "db-1", "sleep 100000")
 	const held = kube.Namespace + "/db-1 is held back: "
-	testnode.Prints(ctx, t, c.node.Cleave, "^HELD   "+held+".*\ncleave holds back 1 pod", "status")
+	testnode.Prints(ctx, t, c.node.Cleave, "^cleave holds back 1 pod.*\nHELD   "+held, "status")
 	testnode.Prints(ctx, t, c.node.Cleave, "^HELD   "+held, "explain", "db-1")
 	testnode.Prints(ctx, t, c.node.Cleave, `held back +\S+/db-1 by cleave: `, "timeline")
 	if out, err := testnode.Command(ctx, c.node.Cleave, "doctor").CombinedOutput(); !strings.Contains(string(out), held) {
