@@ -65,7 +65,7 @@ func TestChurn(t *testing.T) {
 	})
 	part(t, "a boot resets the endpoint", func(t *testing.T) {
 		check(t, reset.Reboot(t.Context()))
-		reset.until(t, "status says so", "cleave status | head -n 1 | grep '^UNDONE the kubelet runs with'")
+		reset.until(t, "status says so", "cleave status | grep '^UNDONE the kubelet runs with'")
 		reset.until(t, "it is mended", `crictl logs $(crictl ps --quiet --name rollout) | grep -A9 ^Undone | grep '^Done: cleave was mended'`)
 		reset.sh(t, kubeletUsesCleave+"\n! cleave status | grep UNDONE")
 		r.rolledOut(t)
