@@ -255,8 +255,11 @@ func pushCritestImages(t *testing.T, r *image.Registry) {
 	// A pod's first process is visible in its containers: a spec looks for a sleep there and must
 	// not find this one's.
 	pause := image.Config{Entrypoint: []string{"/bin/sh", "-c", `trap "exit 0" TERM INT; tail -f /dev/null & wait`}}
-	// Images that must differ do so by a label; each name is one image.
-	labelled := func(label string) image.Config { return image.Config{Labels: map[string]string{"image": label}} }
+	// Images that must differ do so by a label; each name is one image. Specs run them without a command, and
+	// remove the container at once: a shell would just be ending then, and containerd would refuse.
+	labelled := func(label string) image.Config {
+		return image.Config{Labels: map[string]string{"image": label}, Cmd: []string{"sleep", "100000"}}
+	}
 	// They resemble the servers that they replace: name in the log, file with the pid, title of the
 	// first process.
 	webServer := func(name string, port int) image.Config {
@@ -273,11 +276,7 @@ wait
 			Files: map[string]string{"/srv/index.html": "<p>it works</p>\n"},
 		}
 	}
-	// A spec runs it without a command, and removes the container at once: a shell would just be
-	// ending then.
-	tagged := labelled("tag")
-	tagged.Cmd = []string{"sleep", "100000"}
-	busybox := labelled("busybox")
+	busybox := image.Config{Labels: map[string]string{"image": "busybox"}}
 	// What Debian's busybox lacks.
 	busybox.Programs = map[string]string{
 		"/bin/pgrep": "#!/bin/sh\nexec pidof \"$@\"\n",
@@ -293,7 +292,7 @@ wait
 		tools + "test-image-user-username":  {User: "www-data"},
 		tools + "test-image-user-uid-group": {User: "1003:users"},
 		tools + "test-image-latest":         labelled("latest"),
-		tools + "test-image-tag:test":       tagged,
+		tools + "test-image-tag:test":       labelled("tag"),
 		tools + "test-image-tag:all":        labelled("all references"),
 		tools + "test-image-1":              labelled("1"),
 		tools + "test-image-2":              labelled("2"),
