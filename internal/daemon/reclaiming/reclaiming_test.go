@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -198,5 +199,21 @@ func TestResumeEndsAStoredPause(t *testing.T) {
 				t.Errorf("kept is %+v, %v", kept, err)
 			}
 		})
+	}
+}
+
+func TestResumeReportsAnUnreadableStateDirectory(t *testing.T) {
+	t.Parallel()
+	cfg := config.Default()
+	cfg.StateDir = filepath.Join(t.TempDir(), "state")
+	if err := endStoredPause(cfg); err != nil {
+		t.Errorf("without a state directory: %v", err)
+	}
+	// A link to itself can't be read by root either.
+	if err := os.Symlink(cfg.StateDir, cfg.StateDir); err != nil {
+		t.Fatal(err)
+	}
+	if err := endStoredPause(cfg); err == nil || !strings.Contains(err.Error(), "may hold") {
+		t.Errorf("the error is %v, want one about a pause that may hold", err)
 	}
 }

@@ -90,8 +90,8 @@ func AskPause(ctx context.Context, cfg config.Config, pause bool) (out evict.Pau
 // endStoredPause follows a daemon's resume. The chart's pod has a state directory of its own, and a pause in the host's
 // would return with the next install.
 func endStoredPause(cfg config.Config) error {
-	if _, err := os.Stat(filepath.Join(cfg.StateDir, memory.PauseFile)); err != nil {
-		return nil //nolint:nilerr // no pause is stored there
+	if _, err := os.Stat(filepath.Join(cfg.StateDir, memory.PauseFile)); errors.Is(err, os.ErrNotExist) {
+		return nil
 	}
 	_, err := storePause(cfg, false)
 	isOfTheDaemon := errors.Is(err, statefile.ErrFolderLocked)
