@@ -241,7 +241,10 @@ func (n *brokenNode) checkCondition(want corev1.ConditionStatus) {
 
 // repair runs the printed commands, or else undoes the break, and checks that the node recovers. It sets r.remedy.
 func (n *brokenNode) repair(w way, answer nodeAnswer, r *wayResult) {
-	commands := n.newCommands(answer)
+	commands, unprinted := n.newCommands(answer)
+	if len(unprinted) > 0 {
+		n.t.Errorf("the JSON has the commands %q, which are not printed", unprinted)
+	}
 	if len(commands) == 0 && w.undo == nil {
 		return
 	}
@@ -254,7 +257,10 @@ func (n *brokenNode) repair(w way, answer nodeAnswer, r *wayResult) {
 	var fault error
 	recovered := n.within(recoveryLimit, func() bool {
 		if w.needsOwner {
-			n.follow(n.newCommands(n.ask()), r)
+			// Text and JSON are of two moments, between which a recovering node changes.
+			// A command that is needed and never printed keeps the node broken.
+			printed, _ := n.newCommands(n.ask())
+			n.follow(printed, r)
 		}
 		fault = n.stillWrong(w)
 		return fault == nil
@@ -270,22 +276,24 @@ func (n *brokenNode) repair(w way, answer nodeAnswer, r *wayResult) {
 // minute matches the time in the name of a directory, by which two answers may differ.
 var minute = regexp.MustCompile(`\d{8}-\d{4}`)
 
-// newCommands returns the commands for the node in the gravest finding, without those that have been run.
-func (n *brokenNode) newCommands(answer nodeAnswer) (commands []string) {
+// newCommands returns the commands for the node in the gravest finding, without those that have been run:
+// those that the text has too, and those that only the JSON has.
+func (n *brokenNode) newCommands(answer nodeAnswer) (printed, unprinted []string) {
 	if len(answer.findings) == 0 {
-		return nil
+		return nil, nil
 	}
 	changesNothingHere := regexp.MustCompile(`^(kubectl|dmesg|journalctl (-[^-]|--unit)|systemctl status)`)
 	for _, step := range answer.findings[0].Steps {
 		if step.Command == "" || changesNothingHere.MatchString(step.Command) || slices.Contains(n.followed, step.Command) {
 			continue
 		}
-		if !strings.Contains(minute.ReplaceAllString(answer.text, ""), minute.ReplaceAllString(step.Command, "")) {
-			n.t.Errorf("the JSON has the command %q, which is not printed", step.Command)
+		if strings.Contains(minute.ReplaceAllString(answer.text, ""), minute.ReplaceAllString(step.Command, "")) {
+			printed = append(printed, step.Command)
+		} else {
+			unprinted = append(unprinted, step.Command)
 		}
-		commands = append(commands, step.Command)
 	}
-	return commands
+	return printed, unprinted
 }
 
 // follow runs commands as they were printed. The remedy then counts as failed until the node has recovered.
