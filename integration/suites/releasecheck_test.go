@@ -40,6 +40,8 @@ func TestReleaseCheck(t *testing.T) {
 		{name: "the code changes meanwhile", change: "a", ran: "a", says: "does not count"},
 		{name: "all pass", ran: "a b c", says: "3 of 3", green: true},
 		{name: "documents change", before: "echo text >docs/page.md; commit", says: "3 of 3", green: true},
+		{name: "the template of a page changes", before: "mkdir -p integration/bench; echo text >integration/bench/performance.md; commit", says: "3 of 3", green: true},
+		{name: "the code beside it changes", before: "echo code >integration/bench/report.go; commit", only: "b", ran: "b", says: "1 of 3"},
 		{name: "a part is green without the others", before: "echo again >>code.go; commit", part: "second", ran: "c", says: "1 of 1", green: true},
 		{name: "the whole is not", only: "c", ran: "c", says: "1 of 3"},
 		{name: "a part is red for its own failure", part: "first", fail: "a", ran: "a b", says: "only the part first a FAILED"},
