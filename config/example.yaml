@@ -22,7 +22,7 @@ reclaim:
   # Stop a pull for which the kubelet would evict pods. false: only delete for it.
   # stopPulls: true
   # At the kubelet's threshold, evict the pod that has taken the room, if deleting
-  # is not enough. The kubelet waits for that, and may drop up to three passes.
+  # is not enough. With the proxy, the kubelet waits up to 15 s for that.
   evict: false
   # A pod that fills a hostPath or a local PersistentVolume is evicted just before
   # the threshold, because its data stays. true: evict no pod for such data.

@@ -135,8 +135,8 @@ type Eviction struct {
 	InPass bool `json:",omitempty"`
 	// WithPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure and takes no new pods.
 	WithPressure bool `json:",omitempty"`
-	// Deferred says that the disk has just run short and stopped filling, so the shortage may end before the kubelet sees it. Where no pass can
-	// wait, the pod stays until the kubelet has had one.
+	// Deferred says that the kubelet's next pass costs no other pod: the shortage may end before it, or the kubelet picks this pod too.
+	// Where no pass can wait, the pod stays until the kubelet has had one.
 	Deferred bool `json:",omitempty"`
 	// Divert says that the node reports DiskPressure while the pod's replacement is scheduled, so that it goes elsewhere.
 	// HoldReplacement keeps one from starting that has found no other node; see [Config.TurnedAway].

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"slices"
+	"time"
 
 	"github.com/cleave-cri/cleave/internal/policy"
 )
@@ -11,6 +12,8 @@ const (
 	reserveShare = 200
 	// waitedGraceSeconds is the longest grace period that fits into the kubelet's wait.
 	waitedGraceSeconds = 8
+	// volumeLag is how old the kubelet's figures of volumes may be (ACC-12).
+	volumeLag = 2 * time.Minute
 )
 
 // eviction describes a victim: below how much free space it goes, and what becomes of its replacement.
@@ -30,7 +33,8 @@ func (s *selection) eviction(cause Grower, victim Ranked) Eviction {
 	e := s.config.evict(pod, threshold, s.stats[pod.UID], s.observed())
 	e.WithPressure = withPressure
 	e.InPass = withPressure || !urgent
-	e.Deferred = e.InPass && s.Threshold.Hard() && s.mayBeSpike()
+	passCostsNoOtherPod := s.mayBeSpike() || s.kubeletPrefers(victim)
+	e.Deferred = e.InPass && s.Threshold.Hard() && passCostsNoOtherPod
 	e.Divert = pod.Owner != "" && !pod.Pinned
 	e.HoldReplacement = s.holdsReplacement(cause, victim)
 	if cause.Lasting {
@@ -76,11 +80,27 @@ func (s *selection) isAboutToFill() bool {
 	return float64(usable) < rate*EvictionLead.Seconds()
 }
 
-// mayBeSpike is [Eviction.Deferred]: the disk has crossed the threshold in the last seconds, and has stopped filling.
+// mayBeSpike reports whether the disk has crossed the threshold in the last seconds, and has stopped filling.
 func (s *selection) mayBeSpike() bool {
 	h := s.sinceCrossing()
 	justCrossed := h[0].Available >= s.Line && s.in.Now.Sub(h[1].At) < policy.PassWithin
 	return justCrossed && s.history.last(stopTime).lost() <= s.margin()/trackedShare
+}
+
+// kubeletPrefers reports whether the kubelet would evict the victim before other pods, even with its old figures of volumes.
+// An eviction by cleave could cost one of those: an ended pod leaves the kubelet's ranking before its space is free.
+func (s *selection) kubeletPrefers(victim Ranked) bool {
+	if len(s.ranking) < 2 || s.ranking[0].UID != victim.UID {
+		return false
+	}
+	var unseen int64
+	if stats := s.stats[victim.UID]; stats != nil {
+		signal := s.Threshold.Signal
+		inVolumes := diskUsage(victim.pod, stats, counted(signal, s.layout)&volumes, signal.Resource())
+		grown := s.history.last(volumeLag).growthOf(PodGrower, victim.UID).Grown
+		unseen = min(inVolumes.Value(), max(grown, 0))
+	}
+	return compareUsage(victim.changedBy(-unseen), &s.ranking[1]) <= 0
 }
 
 // needsPressure is [Eviction.WithPressure]: the shortage has returned, or the eviction only replaces one of the kubelet.

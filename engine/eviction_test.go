@@ -11,6 +11,7 @@ import (
 func TestHowAVictimGoes(t *testing.T) {
 	t.Parallel()
 	const inPass, diverted, withPressure = "InPass", "Divert Hold InPass", "Divert Hold InPass WithPressure"
+	const deferred = "Deferred "
 	fast, flood := steadily(50*mib, 200, forever), steadily(3*gib, 200, forever)
 	writer, bare := named("writer"), Pod{UID: "writer"}
 	pinned, twin := Pod{UID: "writer", Owner: writer.Owner, Pinned: true}, Pod{UID: "twin", Owner: writer.Owner}
@@ -29,11 +30,11 @@ func TestHowAVictimGoes(t *testing.T) {
 		"a pinned pod":                           {with(actor{Pod: pinned, layer: fast}), "Hold InPass"},
 		"one that has leaked for days":           {leaking, inPass},
 		"its second":                             {after(writer.Owner, 30*time.Minute, leaking), "Hold InPass"},
-		"one file":                               {with(actor{Pod: bare, layer: file(3*gib, 200, forever)}), "Deferred InPass"},
+		"one file":                               {with(actor{Pod: bare, layer: file(3*gib, 200, forever)}), deferred + inPass},
 		"it has no replacement":                  {with(actor{Pod: bare, layer: fast}), inPass},
-		"the owner's second":                     {after(writer.Owner, 30*time.Minute, oneBad), withPressure},
-		"soon after another owner's":             {after("other", 0, oneBad), withPressure},
-		"long after another owner's":             {after("other", 30*time.Minute, oneBad), diverted},
+		"the owner's second":                     {after(writer.Owner, 30*time.Minute, oneBad), deferred + withPressure},
+		"soon after another owner's":             {after("other", 0, oneBad), deferred + withPressure},
+		"long after another owner's":             {after("other", 30*time.Minute, oneBad), deferred + diverted},
 		"a flood":                                {with(actor{Pod: bare, layer: flood}), ""},
 		"a flood that has returned":              {after(writer.Owner, 0, with(actor{Pod: writer, layer: flood})), withPressure},
 		"data that stays":                        {with(actor{Pod: writer, hostPath: fast}), "Divert Hold"},
@@ -50,6 +51,37 @@ func TestHowAVictimGoes(t *testing.T) {
 			maps.DeleteFunc(how, func(_ string, set bool) bool { return !set })
 			if got := strings.Join(slices.Sorted(maps.Keys(how)), " "); got != tc.want {
 				t.Errorf("it goes %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+// A pod that cleave evicts between two passes may leave the kubelet a shortage and only other pods to pick.
+func TestAVictimThatTheKubeletPicksTooIsDeferred(t *testing.T) {
+	t.Parallel()
+	fast, slow, flood := steadily(50*mib, 200, forever), steadily(20*mib, 0, forever), steadily(3*gib, 200, forever)
+	writer := Pod{UID: "writer"}
+	small := actor{Pod: named("small"), layer: always(100 * mib)}
+	with := func(room int64, pods ...actor) story { return story{room: room, pods: pods} }
+	for name, tc := range map[string]struct {
+		story
+		want bool
+	}{
+		"it is first":                        {with(2*gib, small, actor{Pod: writer, layer: fast}), true},
+		"another pod is first":               {with(2*gib, small, actor{Pod: important("writer"), layer: fast}), false},
+		"there is no other pod":              {with(2*gib, actor{Pod: writer, layer: fast}), false},
+		"it is first by a new volume":        {with(2*gib, small, actor{Pod: writer, emptyDir: fast}), false},
+		"by a volume that the kubelet knows": {with(6*gib, small, actor{Pod: writer, emptyDir: slow}), true},
+		"the disk is seconds from full":      {with(2*gib, small, actor{Pod: writer, layer: flood}), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, d, _ := tc.play(t)
+			if victim(d) != "writer" {
+				t.Fatalf("the victim is %q: %s", victim(d), d.NoVictim)
+			}
+			if d.Victim.Deferred != tc.want {
+				t.Errorf("Deferred is %t", d.Victim.Deferred)
 			}
 		})
 	}

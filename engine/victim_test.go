@@ -41,8 +41,8 @@ const forever = 1 << 30
 // actor is a pod of a story. Its figures are late by some seconds, and are missing before measuredFrom.
 type actor struct {
 	Pod
-	layer, logs, hostPath, ended curve
-	late, measuredFrom           int64
+	layer, logs, emptyDir, hostPath, ended curve
+	late, measuredFrom                     int64
 	// every is how many seconds apart it is measured, if not each second.
 	every int64
 }
@@ -67,7 +67,7 @@ type story struct {
 func (st story) input(n *node, second int64) Input {
 	used := func(s int64) (sum int64) {
 		for _, p := range st.pods {
-			sum += p.layer.at(s) + p.logs.at(s) + p.hostPath.at(s) + p.ended.at(s)
+			sum += p.layer.at(s) + p.logs.at(s) + p.emptyDir.at(s) + p.hostPath.at(s) + p.ended.at(s)
 		}
 		return sum + st.host.at(s)
 	}
@@ -75,6 +75,9 @@ func (st story) input(n *node, second int64) Input {
 	in.Summary = &Summary{NodeFS: disk(max(0, 10*gib+st.room+used(0)-used(second)-st.pull.at(second)))}
 	unattributed := used(second)
 	for _, p := range st.pods {
+		if p.emptyDir != nil {
+			p.Volumes = []Volume{{Name: "scratch", Kind: EmptyDirDisk}}
+		}
 		if in.Pods = append(in.Pods, p.Pod); second < p.measuredFrom {
 			continue
 		}
@@ -84,12 +87,13 @@ func (st story) input(n *node, second int64) Input {
 		if p.logs != nil {
 			stats.Containers[0].Logs = &FSStats{UsedBytes: bytes(p.logs.at(at))}
 		}
-		stats.EphemeralStorage = &FSStats{UsedBytes: bytes(p.layer.at(at) + p.logs.at(at))}
+		stats.EphemeralStorage = &FSStats{UsedBytes: bytes(p.layer.at(at) + p.logs.at(at) + p.emptyDir.at(at))}
 		stats.Volumes = []VolumeStats{
 			{Name: LastingData(NodeFSAvailable, Single), FSStats: FSStats{UsedBytes: bytes(p.hostPath.at(at))}},
 			{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(p.ended.at(at))}},
+			{Name: "scratch", FSStats: FSStats{UsedBytes: bytes(p.emptyDir.at(at))}},
 		}
-		in.Summary.Pods, unattributed = append(in.Summary.Pods, stats), unattributed-p.layer.at(at)-p.logs.at(at)-p.hostPath.at(at)-p.ended.at(at)
+		in.Summary.Pods, unattributed = append(in.Summary.Pods, stats), unattributed-p.layer.at(at)-p.logs.at(at)-p.emptyDir.at(at)-p.hostPath.at(at)-p.ended.at(at)
 	}
 	in.Unattributed = []Unattributed{{Signal: NodeFSAvailable, Bytes: unattributed}}
 	return in

@@ -9,12 +9,13 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 func TestSYN29_APodGoesIfReclaimWasNotEnough(t *testing.T) {
 	t.Parallel()
 	w := begin(t, world{available: 2 * gib, images: sizes{"a": gib}, pods: sizes{"greedy": 30 * gib, "modest": gib}, holds: true})
-	w.run(5 * time.Second)
+	w.run(policy.PassWithin + 5*time.Second)
 	w.did("image a", "pod greedy") // and no other pod meanwhile
 	w.is(engine.Pressure, "greedy")
 	w.holds = false
@@ -108,7 +109,7 @@ func TestAHardEvictionDoesNotWaitForSoftOnes(t *testing.T) {
 func TestGAP17_APodThatWentByItself(t *testing.T) {
 	t.Parallel()
 	w := begin(t, world{available: 5 * gib, pods: sizes{"first": 60 * gib, "second": 20 * gib}, evictError: fmt.Errorf("evict it: %w", ErrGone)})
-	w.run(time.Second)
+	w.run(policy.PassWithin + time.Second)
 	delete(w.pods, "first")
 	w.run(20 * time.Second)
 	w.did("pod first")

@@ -34,7 +34,7 @@ func (c *controller) facts() policy.Facts {
 		NoVictim:   noVictim,
 	}
 	if d.Victim != nil {
-		disk.Victim = &policy.Victim{Urgent: !d.Victim.InPass, NeedsPressure: d.Victim.WithPressure, MayBeSpike: d.Victim.Deferred}
+		disk.Victim = &policy.Victim{Urgent: !d.Victim.InPass, NeedsPressure: d.Victim.WithPressure, Deferred: d.Victim.Deferred}
 	}
 	return policy.Facts{MayEvict: c.mayEvict(), DeletesOnlyToEvict: c.settings.Passive, Disk: disk, Kubelet: c.pass.kubelet, Pulls: c.pass.pulls}
 }

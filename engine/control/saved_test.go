@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // A process outside of all pods fills a disk. No pod is evicted, however often the controller is
@@ -29,7 +30,7 @@ func TestGAP9_WhoseGrowthItWasIsKnownAfterARestart(t *testing.T) {
 func TestAnEvictionThatDidNotBeginIsForgotten(t *testing.T) {
 	t.Parallel()
 	w := begin(t, world{available: 2 * gib, pods: sizes{"greedy": 30 * gib, "modest": gib}, holds: true})
-	w.run(time.Second)
+	w.run(policy.PassWithin + time.Second)
 	w.restart()
 	if w.endEviction(ErrNotEvicted); len(w.state.Engine().Gone) > 0 || len(w.departures()) > 0 {
 		t.Errorf("it counts: %+v, %+v", w.state.Engine().Gone, w.departures())

@@ -71,12 +71,22 @@ func TestAPodGoesOnlyWhileAPassWaitsIfOneCan(t *testing.T) {
 	k.run(3 * time.Second)
 	k.did("pod writer")
 
-	k = afterFallocate(t, world{})
-	for range 7 {
-		k.available -= 100 << 20
-		k.pods["writer"] += 100 << 20
-		k.run(time.Second)
+	goesOnWriting := func(seconds int) {
+		for range seconds {
+			k.available -= 100 << 20
+			k.pods["writer"] += 100 << 20
+			k.run(time.Second)
+		}
 	}
+	k = afterFallocate(t, world{})
+	goesOnWriting(14) // the kubelet picks the writer too, and could pick the idle pod during an eviction
+	k.did()
+	goesOnWriting(3)
+	k.did("pod writer")
+
+	k = afterFallocate(t, world{})
+	delete(k.pods, "idle")
+	goesOnWriting(7)
 	k.did("pod writer")
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/internal/lib/wait"
+	"github.com/cleave-cri/cleave/internal/policy"
 )
 
 // gibs are the sizes of images or pods, by name.
@@ -31,9 +32,9 @@ func TestAnEvictionIsAwaitedAfterARestart(t *testing.T) {
 	t.Parallel()
 	n := &loopNode{available: 2, images: gibs{"a": 1}, pods: gibs{"greedy": 30, "modest": 1}, holds: true}
 	n.play(t, func() {
-		n.after(5*time.Second, "image a", "pod greedy")
+		n.after(policy.PassWithin+5*time.Second, "image a", "pod greedy")
 		n.is(engine.Pressure, "greedy")
-		if c := n.loop.Status().Counts; c.Deleted != 1 || c.GainedBytes != 1<<30 || c.ExpectedBytes != 1<<30 || c.Evicted != 0 || c.Acted != 1 {
+		if c := n.loop.Status().Counts; c.Deleted != 1 || c.GainedBytes != 1<<30 || c.ExpectedBytes != 1<<30 || c.Evicted != 0 || c.Acted != 2 {
 			t.Errorf("counted %+v", c)
 		}
 		n.stop()
@@ -79,6 +80,9 @@ func TestAPauseStopsAllAtOnce(t *testing.T) {
 	} {
 		n := &loopNode{available: 2, images: tc.images, pods: gibs{tc.victim: 30, "modest": 1}, holds: true, deleting: takes(5 * time.Second)}
 		n.play(t, func() {
+			if tc.images == nil {
+				n.after(policy.PassWithin - time.Millisecond) // the kubelet has a pass first
+			}
 			n.after(time.Second, tc.before...)
 			n.pause(true)
 			n.after(time.Minute, tc.during...)
@@ -108,7 +112,7 @@ func TestGAP17_WhatCameAndWasTakenIsNotAwaited(t *testing.T) {
 	} {
 		n := &loopNode{available: 5, pods: gibs{"first": 60, "second": 20}, taken: 60, remains: tc.remains}
 		n.play(t, func() {
-			n.after(tc.want-time.Millisecond, "pod first")
+			n.after(policy.PassWithin+tc.want-time.Millisecond, "pod first")
 			n.after(2*time.Second, "pod first", "pod second")
 		})
 	}

@@ -70,8 +70,8 @@ type Victim struct {
 	Urgent bool
 	// NeedsPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure.
 	NeedsPressure bool
-	// MayBeSpike says that the disk has just run short, and has stopped filling.
-	MayBeSpike bool
+	// Deferred says that the kubelet's next pass costs no other pod: the shortage may end before it, or the kubelet picks this pod too.
+	Deferred bool
 }
 
 func (v *Victim) isUrgent() bool { return v != nil && v.Urgent }

@@ -132,7 +132,7 @@ func withoutPass(disk Disk) Verdict {
 	switch {
 	case disk.Victim.NeedsPressure && !seenByKubelet:
 		return Verdict{Wait, PressureNeeded}
-	case disk.Victim.MayBeSpike && !seenByKubelet:
+	case disk.Victim.Deferred && !seenByKubelet:
 		return Verdict{Wait, NextPass}
 	default:
 		return Verdict{Evict, NoPassWaits}

@@ -26,6 +26,7 @@ func TestDecide(t *testing.T) {
 	between := func(f *Facts) { f.Kubelet.Waiting = false }
 	noProxy := func(f *Facts) { f.Kubelet = Kubelet{} }
 	urgent := func(f *Facts) { f.Disk.Victim.Urgent = true }
+	deferred := func(f *Facts) { f.Disk.Victim.Deferred = true }
 	returned := func(f *Facts) { f.Disk.Victim.NeedsPressure = true }
 	stopping := func(f *Facts) { f.Pulls = PullsStopping }
 	correcting := func(f *Facts) { f.DeletesOnlyToEvict, f.Kubelet.Misled = true, true }
@@ -56,10 +57,13 @@ func TestDecide(t *testing.T) {
 		"the shortage is seconds old": {changes{noVictim(Measuring)}, Verdict{Wait, Measuring}},
 		"the host has caused it":      {changes{noVictim(HostIsCause)}, Verdict{LeaveToKubelet, HostIsCause}},
 
-		"between two passes":       {changes{between}, Verdict{Wait, NextPass}},
-		"unless that is too late":  {changes{between, urgent}, Verdict{Evict, Urgent}},
-		"or none can wait":         {changes{noProxy}, Verdict{Evict, NoPassWaits}},
-		"unless it may be a spike": {changes{noProxy, func(f *Facts) { f.Disk.Victim.MayBeSpike = true }}, Verdict{Wait, NextPass}},
+		"between two passes":      {changes{between}, Verdict{Wait, NextPass}},
+		"unless that is too late": {changes{between, urgent}, Verdict{Evict, Urgent}},
+		"or none can wait":        {changes{noProxy}, Verdict{Evict, NoPassWaits}},
+
+		"deferred, and a pass waits":    {changes{deferred}, Verdict{Evict, PassWaits}},
+		"deferred, and none can wait":   {changes{deferred, noProxy}, Verdict{Wait, NextPass}},
+		"deferred, and one has gone by": {changes{deferred, noProxy, func(f *Facts) { f.Disk.ShortFor = PassWithin }}, Verdict{Evict, NoPassWaits}},
 
 		"it has returned":                {changes{returned, func(f *Facts) { f.Kubelet.ReportsAfterEviction = true }}, Verdict{Evict, PassWaits}},
 		"and the kubelet would not tell": {changes{returned}, Verdict{LeaveToKubelet, PressureNeeded}},
