@@ -231,6 +231,13 @@ func TestHungMeasurementDoesNotDelayTheStop(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("no measurement comes by")
 	}
+	// On a short disk the search for large files may have come first. A stop neither waits for it nor names it.
+	eventually(ctx, t, "the layer's measurement that hangs", func() (string, bool) {
+		usage, err := n.Cleave.Usage(ctx)
+		layer := partsOf(usage, "container", id, "layer")
+		isMeasured := len(layer) == 1 && !layer[0].MeasuringSince.IsZero()
+		return fmt.Sprintf("%+v, %v", layer, err), isMeasured && time.Since(layer[0].MeasuringSince) > 2*time.Second
+	})
 	if _, err := c.Runtime.Version(ctx, versionRequest); err != nil {
 		t.Errorf("a call meanwhile: %v", err)
 	}
