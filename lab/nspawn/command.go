@@ -48,8 +48,10 @@ func (m *Machine) command(ctx context.Context, enter func(int, ...string) []stri
 		cmd.Err = err
 	}
 	cmd.Env = m.env()
+	// A login has a session, and with autogroups (sched(7)) its own share of the CPU. In the caller's session a program
+	// that lowers its priority would starve.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	// The program is a child of nsenter, and has to end with it.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	return cmd
 }
