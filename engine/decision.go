@@ -135,7 +135,8 @@ type Eviction struct {
 	InPass bool `json:",omitempty"`
 	// WithPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure and takes no new pods.
 	WithPressure bool `json:",omitempty"`
-	// Deferred says that the kubelet's next pass costs no other pod: the shortage may end before it, or the kubelet picks this pod too.
+	// Deferred says that the kubelet's next pass is unlikely to cost another pod: the shortage may end before it, or the kubelet
+	// picks this pod too, as far as its figures of layers are current.
 	// Where no pass can wait, the pod stays until the kubelet has had one.
 	Deferred bool `json:",omitempty"`
 	// Divert says that the node reports DiskPressure while the pod's replacement is scheduled, so that it goes elsewhere.

@@ -70,7 +70,8 @@ type Victim struct {
 	Urgent bool
 	// NeedsPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure.
 	NeedsPressure bool
-	// Deferred says that the kubelet's next pass costs no other pod: the shortage may end before it, or the kubelet picks this pod too.
+	// Deferred says that the kubelet's next pass is unlikely to cost another pod: the shortage may end before it, or the kubelet
+	// picks this pod too, as far as its figures of layers are current.
 	Deferred bool
 }
 
