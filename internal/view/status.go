@@ -472,6 +472,9 @@ func (s Status) Problems(now time.Time) (out []string) {
 	if isOlderDaemon := s.PID != 0 && s.Direct == nil && s.Health.At.IsZero(); isOlderDaemon {
 		out = append(out, "whether pods can start was not checked: the running cleave is older than this command, or has just started")
 	}
+	if s.Health.KubeletLogUnread {
+		out = append(out, "a pod that can't start may have been missed: the kubelet's log was not read in time; ask again")
+	}
 	for _, r := range s.Stuck {
 		out = append(out, fmt.Sprintf("%s: not updated for %s: %s", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason))
 	}

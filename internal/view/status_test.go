@@ -62,6 +62,7 @@ func TestStatusText(t *testing.T) {
 		Snapshotter: &SnapshotterStatus{Endpoint: "unix:///t.sock", Problems: []string{"nothing is made or deleted, image: it is not mounted: mount it"}},
 		Proxy:       proxy.Counters{Calls: 12, CallsInFlight: 1, Connections: 2, Fallbacks: []proxy.Fallback{{Method: "/m", Reason: "slow", Count: 4}}},
 	}
+	s.Health.KubeletLogUnread = true
 	s.AssessOlder(now)
 	want := `None of the disks that respond is short, but on one that does not, pods may fail to start or write. Closest: /dev/sda1 (volumes, logs): 600 inodes free of 1000; no kubelet was found
 STUCK  /dev/sdb (images, writable layers) does not answer, and may be full
@@ -81,6 +82,7 @@ containerfs  0:42    /images/io.containerd.snapshotter.v1.overlayfs
 logs         8:1     /var/log
 ! figures are incomplete: one layer can't be read
 ! whether pods can start was not checked: the running cleave is older than this command, or has just started
+! a pod that can't start may have been missed: the kubelet's log was not read in time; ask again
 ! containerfs: not updated for 7s: it does not answer
 ! split snapshotter: nothing is made or deleted, image: it is not mounted: mount it
 ! 4 corrections of /m failed (slow)

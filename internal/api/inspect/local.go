@@ -231,7 +231,8 @@ func (l *local) findVerdict(ctx context.Context) {
 	}
 }
 
-// findFailures checks the node's health as soon as its directories are known, and once more if a pod turns out to wait or fail.
+// findFailures checks the node's health as soon as its directories are known. It checks once more if a pod turns out to wait
+// or fail, or if the result may come from this command's own delay on a busy node.
 func (l *local) findFailures(ctx context.Context) {
 	defer close(l.failuresRead)
 	l.in.node.WantPods(ctx, 0)
@@ -244,7 +245,10 @@ func (l *local) findFailures(ctx context.Context) {
 	close(l.healthRead)
 	l.in.findFailures(ctx, podsWithin-time.Since(l.in.startedAt))
 	mayFail := func(p *kube.Pod) bool { return p.Wait != nil || len(p.Failures) > 0 }
-	if slices.ContainsFunc(l.in.knownPods(), mayFail) || len(l.in.lastHealth().Waiting) > 0 {
+	first := l.in.lastHealth()
+	podMayFail := slices.ContainsFunc(l.in.knownPods(), mayFail) || len(first.Waiting) > 0
+	isDownButHasListed := first.Runtime.Down != "" && l.once.Silent() == nil
+	if podMayFail || isDownButHasListed || first.KubeletLogUnread {
 		l.in.checkHealth(ctx, health.Thorough)
 	}
 }

@@ -47,14 +47,14 @@ func (k *check) searchLog(name string, search func() string) string {
 // journal returns the end of systemd's journal for this boot, the newest line first. Each line begins with its time in seconds.
 // It does not use --boot: where the node is a container, a unit with a /proc of its own sees the ID of the machine's boot.
 func (k *check) journal(ctx context.Context, match string) string {
-	text, _ := k.journalSince(ctx, match, bootTime(), nil)
+	text, _ := k.journalSince(ctx, match, bootTime(), nil) //nolint:errcheck // it only explains a fault that is known
 	return text
 }
 
-// journalSince is [check.journal] back to a time, and with only the wanted lines unless that is nil. hasLines says that the
-// journal has any line for match, of whatever age.
-func (k *check) journalSince(ctx context.Context, match string, since time.Time, wanted *regexp.Regexp) (text string, hasLines bool) {
-	text, err := probe(ctx, &k.probes, "journal "+match, func() (string, error) {
+// journalSince is [check.journal] back to a time, and with only the wanted lines unless that is nil. It fails unless the
+// journal has a line for match, of whatever age, and with a [silenceError] if the time is up.
+func (k *check) journalSince(ctx context.Context, match string, since time.Time, wanted *regexp.Regexp) (string, error) {
+	return probe(ctx, &k.probes, "journal "+match, func() (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, logLimit)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "journalctl", "--quiet", "--all", "--reverse", "--no-hostname", "--output=short-unix", "--lines=3000", match)
@@ -69,11 +69,11 @@ func (k *check) journalSince(ctx context.Context, match string, since time.Time,
 		lines := bufio.NewReader(io.LimitReader(out, logBytes))
 		_, empty := lines.Peek(1)
 		text := linesSince(lines, since, wanted)
+		late := ctx.Err()
 		cancel()
 		_ = cmd.Wait() //nolint:errcheck // what it has printed counts
-		return text, empty
+		return text, cmp.Or(late, empty)
 	})
-	return text, err == nil
 }
 
 // linesSince reads a journal up to its first line from before a time, and returns the wanted lines; all for nil.

@@ -2,11 +2,15 @@ package health
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/cleave-cri/cleave/config/kubelet"
 )
 
 func TestLastFatal(t *testing.T) {
@@ -49,6 +53,33 @@ func TestStartErrors(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, startErrors(journal, time.Unix(1000, 0)), cmp.AllowUnexported(startError{})); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+// TestAnUnreadLogIsNoEmptyLog has scripts in place of journalctl, which can't be made slow otherwise.
+func TestAnUnreadLogIsNoEmptyLog(t *testing.T) {
+	const line = "echo '1.0 kubelet[7]: text'"
+	for _, tc := range []struct {
+		name, script     string
+		hasLog, timedOut bool
+	}{
+		{name: "it has lines", script: line, hasLog: true},
+		{name: "it has none", script: "true"},
+		{name: "it hangs", script: "exec /bin/sleep 60", timedOut: true},
+		{name: "it hangs after a line", script: "echo '9999999999.0 kubelet[7]: text'; exec /bin/sleep 60", timedOut: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			folder := t.TempDir()
+			if err := os.WriteFile(filepath.Join(folder, "journalctl"), []byte("#!/bin/sh\n"+tc.script+"\n"), 0o700); err != nil {
+				t.Fatal(err)
+			}
+			t.Setenv("PATH", folder)
+			k := &check{Checker: &Checker{}, kubelet: &kubelet.Settings{PID: 7}}
+			k.readKubeletLog(t.Context())
+			if got := k.suspects; got.hasLog != tc.hasLog || got.timedOut != tc.timedOut {
+				t.Errorf("hasLog is %t and timedOut %t, want %t and %t", got.hasLog, got.timedOut, tc.hasLog, tc.timedOut)
+			}
+		})
 	}
 }
 

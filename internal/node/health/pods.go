@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -30,6 +31,8 @@ type suspects struct {
 	readAt time.Time
 	// hasLog says that this reading has found lines of the kubelet.
 	hasLog bool
+	// timedOut says that this reading has not ended in time.
+	timedOut bool
 	// apiServerError is [detect.Health.APIServerError] by this reading.
 	apiServerError string
 }
@@ -63,12 +66,9 @@ func (k *check) findWaitingPods(ctx context.Context) {
 		return s.Name == kube.SourceAPIServer && s.AsOf != nil && s.Problem == ""
 	})
 	if k.needsLog(known, isListed) {
-		log, hasLines := k.journalSince(ctx, fmt.Sprint("_PID=", k.kubelet.PID), time.Now().Add(-podstart.RetryWithin), inErrorLines)
-		k.suspects.errors = startErrors(log, time.Now())
-		k.suspects.hasLog = hasLines
-		k.suspects.apiServerError = apiServerError(log, time.Now())
-		k.suspects.readAt = time.Now()
+		k.readKubeletLog(ctx)
 	}
+	k.found.KubeletLogUnread = k.suspects.timedOut
 	k.found.APIServerError = k.suspects.apiServerError
 	if len(known) == 0 && !isListed {
 		k.found.Waiting = k.waitingByLog()
@@ -81,6 +81,16 @@ func (k *check) findWaitingPods(ctx context.Context) {
 	}
 }
 
+// readKubeletLog replaces what is known from the kubelet's log.
+func (k *check) readKubeletLog(ctx context.Context) {
+	log, err := k.journalSince(ctx, fmt.Sprint("_PID=", k.kubelet.PID), time.Now().Add(-podstart.RetryWithin), inErrorLines)
+	k.suspects.errors = startErrors(log, time.Now())
+	k.suspects.hasLog = err == nil
+	k.suspects.timedOut = errors.As(err, new(silenceError))
+	k.suspects.apiServerError = apiServerError(log, time.Now())
+	k.suspects.readAt = time.Now()
+}
+
 // needsLog reports whether the kubelet's log may have an error that is not known otherwise. isListed says that
 // the API server has listed the pods.
 func (k *check) needsLog(known []kube.Known, isListed bool) bool {
@@ -90,7 +100,7 @@ func (k *check) needsLog(known []kube.Known, isListed bool) bool {
 		return true
 	case time.Since(k.suspects.readAt) < logRest:
 		return false
-	case k.suspects.apiServerError != "":
+	case k.suspects.apiServerError != "", k.suspects.timedOut:
 		return true
 	case isListed:
 		return slices.ContainsFunc(known, func(p kube.Known) bool { return p.Pod.Wait != nil && p.Pod.Wait.Error == "" })

@@ -23,6 +23,8 @@ type Health struct {
 	Kubelet Service `json:"kubelet"`
 	// APIServerError is the kubelet's, while it can't reach the API server.
 	APIServerError string `json:"apiServerError,omitempty"`
+	// KubeletLogUnread says that the kubelet's log was not read in time. APIServerError and Waiting then lack its errors.
+	KubeletLogUnread bool `json:"kubeletLogUnread,omitempty"`
 	// Waiting are the pods that have not started.
 	Waiting []podstart.Wait `json:"waiting,omitempty"`
 	// LastStart is when the newest container that was seen running was created.
