@@ -308,6 +308,19 @@ func (m *Mode) Configure(c *proxy.Config) {
 	// Without the plugin a container would never be measured by the kubelet (KSS-6).
 	c.Gate(runtimeapi.RuntimeService_CreateContainer_FullMethodName, m.plugin.Wait)
 	c.Gate(runtimeapi.RuntimeService_RestorePod_FullMethodName, m.plugin.Wait)
+	c.Gate(runtimeapi.RuntimeService_Status_FullMethodName, m.awaitRegistration)
+}
+
+// registrationWithin is how long the plugin may take to register after a start of cleave or containerd.
+const registrationWithin = time.Second
+
+// awaitRegistration delays the CRI's Status while the plugin may be registering. One answer that the runtime is not ready
+// makes the node NotReady.
+func (m *Mode) awaitRegistration(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, registrationWithin)
+	defer cancel()
+	_ = m.plugin.Wait(ctx) //nolint:errcheck // the answer then says that it is not registered
+	return nil
 }
 
 // ModeStatus is the state of mode crio: the disks that were reported to the kubelet, and whether it
