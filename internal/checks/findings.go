@@ -86,6 +86,9 @@ func findingResults(s view.Status, now time.Time) (results []doctor.Result) {
 			results = append(results, doctor.Result{Check: check, Level: doctor.Pass, Reason: reason})
 		}
 	}
+	if s.Health.KubeletLogUnread && !has(startCheck) {
+		results = append(results, doctor.Result{Check: startCheck, Level: doctor.Warn, Reason: view.KubeletLogUnread, Remedy: "run `cleave doctor` again"})
+	}
 	if !s.Health.At.IsZero() && len(findings.Critical()) == 0 && len(findings.Of(detect.Short)) == 0 {
 		pass(startCheck, "their directories take writes, the runtime answers, and no pod is known to wait")
 	}

@@ -444,6 +444,9 @@ func inodes(fs fsstats.Filesystem) string {
 	return fmt.Sprintf("inodes used %d of %d", used, *fs.InodesTotal)
 }
 
+// KubeletLogUnread says what [detect.Health.KubeletLogUnread] means for an answer.
+const KubeletLogUnread = "a pod that can't start may have been missed: the kubelet's log was not read in time"
+
 // Problems are the reasons why figures or decisions are incomplete.
 func (s Status) Problems(now time.Time) (out []string) {
 	switch runtime := runtimes.At(s.Runtime.Endpoint); {
@@ -473,7 +476,7 @@ func (s Status) Problems(now time.Time) (out []string) {
 		out = append(out, "whether pods can start was not checked: the running cleave is older than this command, or has just started")
 	}
 	if s.Health.KubeletLogUnread {
-		out = append(out, "a pod that can't start may have been missed: the kubelet's log was not read in time; ask again")
+		out = append(out, KubeletLogUnread+"; ask again")
 	}
 	for _, r := range s.Stuck {
 		out = append(out, fmt.Sprintf("%s: not updated for %s: %s", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason))
