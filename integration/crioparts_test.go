@@ -281,11 +281,11 @@ func TestCrioPartsBeforeContainerd(t *testing.T) {
 	t.Run("plugin away", func(t *testing.T) {
 		parts.stop()
 		defer func() { parts.start(); parts.wait(ctx, t) }()
-		if _, message := readiness(ctx, t, parts.through); !strings.Contains(message, "not registered") {
+		if message := testnode.RuntimeReady(ctx, t, parts.through).GetMessage(); !strings.Contains(message, "not registered") {
 			t.Errorf("the runtime is ready, or says %q", message)
 		}
-		if ready, message := readiness(ctx, t, direct); !ready {
-			t.Errorf("containerd itself: %q", message)
+		if ready := testnode.RuntimeReady(ctx, t, direct); !ready.GetStatus() {
+			t.Errorf("containerd itself: %v", ready)
 		}
 		began := time.Now()
 		_, err := after.Create(ctx, sleeper)
@@ -350,20 +350,4 @@ func askAsCAdvisor(ctx context.Context, t *testing.T, socket, path string) []byt
 		t.Fatalf("GET %s: %s %s, %v", path, answer.Status, body, err)
 	}
 	return body
-}
-
-// readiness is the runtime's own status.
-func readiness(ctx context.Context, t *testing.T, c *pod.Client) (ready bool, message string) {
-	t.Helper()
-	answer, err := c.Runtime.Status(ctx, &runtimeapi.StatusRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, condition := range answer.GetStatus().GetConditions() {
-		if condition.GetType() == runtimeapi.RuntimeReady {
-			return condition.GetStatus(), condition.GetMessage()
-		}
-	}
-	t.Fatal("nothing is said of readiness")
-	return false, ""
 }

@@ -24,14 +24,9 @@ func TestARestartLeavesTheRuntimeReady(t *testing.T) {
 		client := testnode.Dial(t, daemon.Endpoint())
 		var starting errgroup.Group
 		starting.Go(func() error { return daemon.Start(ctx) })
-		answer, err := client.Runtime.Status(ctx, &runtimeapi.StatusRequest{})
-		testnode.Must(t, err, starting.Wait(), daemon.Stop(ctx))
-		for _, condition := range answer.GetStatus().GetConditions() {
-			if condition.GetType() == runtimeapi.RuntimeReady {
-				return condition
-			}
-		}
-		return nil
+		ready := testnode.RuntimeReady(ctx, t, client)
+		testnode.Must(t, starting.Wait(), daemon.Stop(ctx))
+		return ready
 	}
 	for round := range 5 {
 		if ready := firstAnswer(); !ready.GetStatus() {

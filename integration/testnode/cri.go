@@ -64,3 +64,17 @@ func (n *Node) StartPod(ctx context.Context, t testing.TB, name, script string) 
 	Must(t, err)
 	return p, id
 }
+
+// RuntimeReady returns the condition by which the kubelet knows whether the runtime is ready.
+func RuntimeReady(ctx context.Context, t testing.TB, c *pod.Client) *runtimeapi.RuntimeCondition {
+	t.Helper()
+	answer, err := c.Runtime.Status(ctx, &runtimeapi.StatusRequest{})
+	Must(t, err)
+	for _, condition := range answer.GetStatus().GetConditions() {
+		if condition.GetType() == runtimeapi.RuntimeReady {
+			return condition
+		}
+	}
+	t.Fatalf("the runtime's status lacks the condition %s", runtimeapi.RuntimeReady)
+	return nil
+}
