@@ -52,14 +52,17 @@ func (g Grower) is(o Grower) bool { return g.Kind == o.Kind && g.UID == o.UID }
 // growthOf is the net growth of an owner from the beginning of h to its end.
 func (h History) growthOf(kind GrowerKind, uid string) Grower {
 	then, now := h[0], h.now()
-	g, host := Grower{Kind: kind, UID: uid, Since: then.At}, now.Unattributed-then.Unattributed
+	g := Grower{Kind: kind, UID: uid, Since: then.At}
+	unattributed := now.Unattributed - then.Unattributed
+	// What pods have left behind may be deleted since, which shows only in all unattributed usage.
+	leftBehind := min(now.LeftBehind-then.LeftBehind, max(unattributed, 0))
 	switch kind {
 	case EarlierGrower:
-		g.Grown = now.LeftBehind - then.LeftBehind
+		g.Grown = leftBehind
 	case HostGrower:
-		g.Grown = host - (now.LeftBehind - then.LeftBehind)
+		g.Grown = unattributed - leftBehind
 	case RuntimeGrower:
-		g.Grown = h.lost() - host - (now.AllPods.total() - then.AllPods.total())
+		g.Grown = h.lost() - unattributed - (now.AllPods.total() - then.AllPods.total())
 	case PodGrower:
 		var lasting int64
 		for _, u := range h { // from the lowest: the count begins anew after a restart, and the host deletes too

@@ -27,7 +27,7 @@ type History []UsageSample
 type UsageSample struct {
 	At                      time.Time
 	Available, Unattributed int64
-	// LeftBehind is the part of Unattributed that was the [LastingData] of pods before.
+	// LeftBehind is how much [LastingData] of pods has become Unattributed. It does not fall when that data is deleted.
 	LeftBehind int64 `json:",omitempty"`
 	// AllPods is the usage of all active pods, and the lasting data of all others.
 	AllPods PodShare `json:",omitzero"`

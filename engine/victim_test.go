@@ -311,6 +311,36 @@ func TestTheNextWriterIsSeenAfterAnEviction(t *testing.T) {
 	}
 }
 
+// A pod leaves data in a hostPath. Later two writers meet the threshold, and the larger one has stopped by then.
+func TestDataThatWasLeftBehindCountsUntilItIsDeleted(t *testing.T) {
+	t.Parallel()
+	const leftAt, left, room = 100, 8 * gib, 5400 * mib
+	writers := []actor{
+		{Pod: named("faster"), layer: steadily(50*mib, 200, 260)},
+		{Pod: named("slower"), layer: steadily(30*mib, 200, forever)},
+	}
+	for name, tc := range map[string]struct {
+		room, deletedAt int64
+		want            string
+	}{
+		"it is deleted": {room, 150, "faster"},
+		"it stays":      {room + left, forever, "none"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			data := file(left, 10, tc.deletedAt)
+			n, d, _ := story{room: tc.room, seconds: leftAt, pods: []actor{{Pod: named("first"), hostPath: data}}}.play(t)
+			later := story{room: tc.room, pods: writers, host: data}
+			for second := int64(leftAt); second < 290 && d.Victim == nil; second++ {
+				n.State, d = n.Sync(n.State, later.input(n, second))
+			}
+			if victim(d) != tc.want {
+				t.Errorf("%s is evicted, want %s: %+v", victim(d), tc.want, d.Disks)
+			}
+		})
+	}
+}
+
 // A budget protects data that stays, and does not protect against a hard threshold.
 func TestABudgetThatHasRefused(t *testing.T) {
 	t.Parallel()
