@@ -16,7 +16,8 @@
 // is not stopped.
 //
 // test-cluster-apps (trialjudge_test.go): cleave acts although the plain node meets no threshold; it ends or holds a workload
-// other than the cause; or such a workload is harmed only with cleave. Each case removes all that it wrote, so no growth carries over.
+// other than the cause; or such a workload is harmed only with cleave. Without the proxy, the kubelet's evictions count only if
+// cleave has ended or held a pod too. Each case removes all that it wrote, so no growth carries over.
 //
 // test-cluster-wait: cleave's metrics show no wait, a pass of the kubelet takes more than 17 s, or a bystander is harmed.
 //

@@ -27,6 +27,8 @@ type trial struct {
 	workloads []workload
 	// short says that the work crosses the threshold, and stops that cleave has to end a cause.
 	short, stops bool
+	// leftToKubelet is set by a judge: cleave has not acted, and so has no part in what the kubelet evicts.
+	leftToKubelet bool
 	// drive, unless nil, is the test's own part, from when the workloads begin.
 	drive func(*trialPlay, context.Context) error
 	judge func(c trial, with, without result) []string

@@ -32,6 +32,7 @@ func judgeNoWorse(c trial, with, without result) []string {
 		case short && f.cause:
 		case f.byCleave || f.held:
 			all.addIf(true, "%s, and it has caused no shortage", f)
+		case short && c.leftToKubelet && f.harm == "evicted":
 		default:
 			all.addIf(f.harm != "" && plain.harm == "", "%s only with cleave", f)
 		}
@@ -43,9 +44,11 @@ func judgeNoWorse(c trial, with, without result) []string {
 }
 
 // judgeWithoutWait is judgeNoWorse for a kubelet that can't be made to wait. If it has seen the shortage, it may have ended
-// the cause first.
+// the cause first. Where cleave has ended and held no pod, both nodes are plain ones, and their kubelets differ by chance:
+// one may have its next pass before the cause's space is free.
 func judgeWithoutWait(c trial, with, without result) []string {
 	c.stops = c.stops && (!with.pressure || with.count(func(f fate) bool { return f.cause && f.harm != "" }) == 0)
+	c.leftToKubelet = with.count(func(f fate) bool { return f.byCleave || f.held }) == 0
 	return judgeNoWorse(c, with, without)
 }
 
@@ -82,6 +85,8 @@ func TestTrialJudges(t *testing.T) {
 	evict := func(r *result, i int, byCleave bool) { r.fates[i].harm, r.fates[i].byCleave = "evicted", byCleave }
 	fits, short := trial{judge: judgeNoWorse}, trial{short: true, stops: true, judge: judgeNoWorse}
 	unseen, disturbed := trial{short: true, judge: judgeUnseen}, trial{short: true, judge: judgeDisturbed}
+	noProxy := trial{short: true, stops: true, judge: judgeWithoutWait}
+	byKubelet := func(r *result) { evict(r, writer, false); r.pressure = true }
 	for _, tc := range []struct {
 		name   string
 		c      trial
@@ -97,6 +102,9 @@ func TestTrialJudges(t *testing.T) {
 		{"the kubelet evicts on one", short, func(a, _ *result) { evict(a, web, false) }, "web evicted only with cleave"},
 		{"the kubelet is no excuse", short, func(a, b *result) { evict(a, web, true); evict(b, web, false) }, "web evicted by cleave, and it has caused no shortage"},
 		{"left to the kubelet", short, func(a, _ *result) { evict(a, writer, false) }, "cleave has not ended the cause"},
+		{"no proxy, and only the kubelet evicts", noProxy, func(a, _ *result) { byKubelet(a); evict(a, web, false) }, ""},
+		{"no proxy, and it evicts after cleave", noProxy, func(a, _ *result) { evict(a, web, false) }, "web evicted only with cleave"},
+		{"no proxy, and other harm", noProxy, func(a, _ *result) { byKubelet(a); a.fates[web].harm = "ended" }, "web ended only with cleave"},
 		{"no wait is counted", unseen, func(a, _ *result) { a.waits = 0 }, "the pass met no wait"},
 		{"pressure after a wait", unseen, func(a, _ *result) { a.pressure = true }, "the node had DiskPressure"},
 		{"a bystander after a wait", unseen, func(a, _ *result) { evict(a, web, false) }, "bystander web evicted"},
