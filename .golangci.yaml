@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  timeout: 10m
+  timeout: 30m # with empty caches, two slow cores need over 10 min
   modules-download-mode: readonly
 
 linters:
