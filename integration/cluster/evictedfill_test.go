@@ -141,7 +141,7 @@ func (n *incidentNode) repeat(name, script string, is truth, changes ...func(*co
 	must(n.t, create(n.t.Context(), n.b.Client.BatchV1().CronJobs(n.Name), &batchv1.CronJob{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: batchv1.CronJobSpec{
-			Schedule: "* * * * *", ConcurrencyPolicy: batchv1.ForbidConcurrent,
+			Schedule: "* * * * *", ConcurrencyPolicy: batchv1.ForbidConcurrent, FailedJobsHistoryLimit: n.failedJobsKept,
 			JobTemplate: batchv1.JobTemplateSpec{Spec: batchv1.JobSpec{BackoffLimit: new(int32(0)), Template: template}},
 		},
 	}))

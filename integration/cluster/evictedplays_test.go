@@ -23,6 +23,8 @@ type incident struct {
 	rule        episode.Rule
 	// repeats says that evicted pods come back, to a node whose DiskPressure ends soon.
 	repeats bool
+	// failedJobsKept is the failedJobsHistoryLimit of its CronJob; nil for the default, which is 1.
+	failedJobsKept *int32
 	// prepare runs before cleave starts on the node, and may be nil.
 	prepare, play func(*incidentNode)
 }
@@ -37,7 +39,10 @@ func incidents(seed uint64, fills int) (all []incident) {
 	}
 	return slices.Insert(all, min(len(all), 4),
 		incident{name: "emptydir", rule: episode.NodeSpace, play: (*incidentNode).fillMeasuredEmptyDir},
-		incident{name: "digest", rule: episode.NodeInodes, repeats: true, prepare: (*incidentNode).startWebWithFiles, play: (*incidentNode).useUpInodesEachMinute},
+		incident{
+			name: "digest", rule: episode.NodeInodes, repeats: true, failedJobsKept: new(int32(rounds)),
+			prepare: (*incidentNode).startWebWithFiles, play: (*incidentNode).useUpInodesEachMinute,
+		},
 		incident{name: "image", rule: episode.NodeSpace, play: (*incidentNode).pullLargeImage},
 		incident{name: "limits", play: (*incidentNode).exceedLimits},
 		incident{name: "memory", rule: episode.Memory, play: (*incidentNode).exhaustMemory},
@@ -73,6 +78,8 @@ func (n *incidentNode) pullLargeImage() {
 }
 
 // checkDigest wants root to tell the CronJob from the web pods without a history, once the shortage has come back.
+// A round proves nothing if the kubelet came while the Job still wrote, or if the Job's message is gone. So the incident keeps
+// the Jobs of all its rounds.
 func (s *evictedSuite) checkDigest(n *incidentNode) {
 	var roles []episode.Role
 	for _, v := range n.victims {
