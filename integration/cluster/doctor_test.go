@@ -1,9 +1,12 @@
 package cluster_test
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -50,6 +53,7 @@ func (n lifeNode) staysHealthy(ref string) {
 		beside = append(slices.Clone(want), "warn one snapshotter")
 	}
 	n.doctorFinds("with a pod from before the install and a new one", beside...)
+	n.doctorFindsAtRest(beside...)
 
 	must(n.t, n.Reboot(n.t.Context()))
 	n.sh("grep -aq ^/sbin/init /proc/1/cmdline")
@@ -68,10 +72,44 @@ func (f form) splitsUnderPods() bool {
 // findingLine matches a warning or a failure in doctor's table, with its level and the column of its check.
 var findingLine = regexp.MustCompile(`(?m)^(warn|fail)  (.{22})`)
 
-// doctorFinds runs doctor once, and compares its warnings and failures with those in want, such as "warn two disks".
+// forecastLine matches a warning about the disks that has no other reason than forecasts.
+var forecastLine = regexp.MustCompile(
+	`(?m)^warn  disks +((\S+ \([^)]*\) will be short in |growing fastest: |the kubelet does not watch )[^;\n]*(; )?)+$`)
+
+// doctorFinds runs doctor once, and compares its warnings and failures with those in want, such as "warn two disks". It allows
+// forecasts: a test node's disks are so small that the pulls and copies of its setup would fill them in minutes.
 func (n lifeNode) doctorFinds(when string, want ...string) {
 	n.t.Helper()
 	said := n.out("cleave doctor 2>&1 || true")
+	n.compareFindings(when, forecastLine.ReplaceAllString(said, ""), want)
+}
+
+// doctorFindsAtRest is doctorFinds once the disks have stopped filling, and allows no forecast.
+func (n lifeNode) doctorFindsAtRest(want ...string) {
+	n.t.Helper()
+	const twoSamples, logsMiB = 25 * time.Second, 1
+	n.await("the disks have stopped filling", func() error {
+		before := n.usedMiB()
+		<-time.After(twoSamples)
+		if grown := n.usedMiB() - before; grown > logsMiB {
+			return fmt.Errorf("they have grown by %d MiB", grown)
+		}
+		return nil
+	})
+	n.compareFindings("at rest", n.out("cleave doctor 2>&1 || true"), want)
+}
+
+// usedMiB is the usage of all of the node's disks.
+func (n lifeNode) usedMiB() int {
+	n.t.Helper()
+	mib, err := strconv.Atoi(n.out(`df -k --output=source,used | awk '/^\/dev\/loop/ { sum += $2 } END { if (sum) print int(sum / 1024) }'`))
+	must(n.t, err)
+	return mib
+}
+
+// compareFindings compares the warnings and failures in what doctor has said with those in want.
+func (n lifeNode) compareFindings(when, said string, want []string) {
+	n.t.Helper()
 	var got []string
 	for _, m := range findingLine.FindAllStringSubmatch(said, -1) {
 		got = append(got, m[1]+" "+strings.TrimSpace(m[2]))

@@ -169,6 +169,7 @@ func (n lifeNode) upgradeMoved(ref string) {
 	n.says("cleave doctor", "warn +two disks [^\n]*\n?[^\n]*`cleave install --yes`")
 	n.t.Log(n.out("cleave install --yes"))
 	n.doctorFinds("after the command that it has printed")
+	n.doctorFindsAtRest()
 	n.sh("! mv /var/lib/containerd /var/lib/containerd.bak")
 	if n.form != bothApart {
 		n.sh(`root=$(crictl -r unix:///run/containerd/containerd.sock -i unix:///run/containerd/containerd.sock imagefsinfo | grep mountpoint | cut -d'"' -f4)
