@@ -18,6 +18,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -199,6 +201,32 @@ func TestLastGoodFiguresStayWhileTheStoreFails(t *testing.T) {
 			t.Errorf("problem %q after it was over", p.Problem)
 		}
 	})
+}
+
+// TestARuntimeThatRestartsDuringASurveyIsAskedAgainSoon: "containerd is not running" must not be told for a whole period
+// after its return. Other errors are no reason to survey more often.
+func TestARuntimeThatRestartsDuringASurveyIsAskedAgainSoon(t *testing.T) {
+	t.Parallel()
+	for code, wantAgain := range map[codes.Code]bool{codes.Unavailable: true, codes.ResourceExhausted: false} {
+		t.Run(code.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				o := observerOf(t, &fakeNode{layers: []snapshot.Layer{container("a")}})
+				var questions atomic.Int32
+				o.surveyor.workloads = func(context.Context) (Workloads, error) {
+					if questions.Add(1) == 1 {
+						return Workloads{}, fmt.Errorf("ask for pods: %w", status.Error(code, "no answer"))
+					}
+					return Workloads{}, nil
+				}
+				start(t, o)
+				sleep(2 * passGapMin)
+				if problem := o.State().Problem; (problem == "") != wantAgain {
+					t.Errorf("problem %q after %d questions", problem, questions.Load())
+				}
+			})
+		})
+	}
 }
 
 // TestASumWithoutOneFigureIsNoSum: while one layer is not measured the total

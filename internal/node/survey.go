@@ -73,6 +73,8 @@ type survey struct {
 	devices map[string]string
 	folders owners.Folders
 	host    Host
+	// lostRuntime says that the runtime answered the first question of the pass, but was gone when its pods were asked for.
+	lostRuntime bool
 	// asked says that the runtime has listed its pods.
 	asked     bool
 	workloads Workloads
@@ -89,7 +91,7 @@ type surveyed struct {
 	key   index.Key
 }
 
-// pass surveys once and publishes a new node state. It returns false if the runtime did not answer.
+// pass surveys once and publishes a new node state. It returns false if the runtime did not answer, or went away meanwhile.
 func (o *Observer) pass(ctx context.Context) (asked bool) {
 	began, settings := time.Now(), o.kubernetes.Settings()
 	slow := time.AfterFunc(passSlow, func() { o.tellSlow(began) })
@@ -106,6 +108,7 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 		s = &old
 	} else {
 		s.began, s.ended, s.lookups = began, time.Now(), s.lookUp()
+		asked = asked && !s.lostRuntime
 	}
 	s.kubelet = settings
 	old := o.surveyed.Swap(s)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
@@ -126,6 +128,7 @@ func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
 		sv.at("the runtime's pods and containers")
 		if w, err := sv.workloads(ctx); err != nil {
 			s.problems = append(s.problems, err)
+			s.lostRuntime = status.Code(err) == codes.Unavailable
 		} else {
 			s.asked, s.workloads = true, w
 			sv.tasks.Set(sv.pids.of(ctx, w), podsOf(w))
