@@ -57,6 +57,36 @@ func TestJudgeLayout(t *testing.T) {
 	}
 }
 
+func TestOnlyANoteOnAPathSendsTheOperatorToTheConfiguration(t *testing.T) {
+	t.Parallel()
+	cases := []struct {
+		name, note, problem string
+		wantPaths, wantLog  bool
+	}{
+		{name: "a folder is missing", note: "/var/lib/kubelet does not exist", wantPaths: true},
+		{name: "the runtime is away", problem: "containerd is not running", wantLog: true},
+		{name: "both", note: "/var/lib/kubelet does not exist", problem: "containerd is not running", wantPaths: true, wantLog: true},
+	}
+	for _, tc := range cases {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			disk := fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, CapacityBytes: 1 << 30}
+			places := []fsstats.Place{
+				{Role: fsstats.NodeFS, Filesystem: disk, Note: tc.note},
+				{Role: fsstats.ImageFS, Filesystem: disk},
+				{Role: fsstats.ContainerFS, Filesystem: disk},
+			}
+			remedy := judgeLayout(fsstats.Layout{Places: places}, tc.problem).Remedy
+			if got := strings.Contains(remedy, "correct the paths"); got != tc.wantPaths {
+				t.Errorf("the remedy %q names the paths: %t, want %t", remedy, got, tc.wantPaths)
+			}
+			if got := strings.Contains(remedy, "journalctl"); got != tc.wantLog {
+				t.Errorf("the remedy %q names the log: %t, want %t", remedy, got, tc.wantLog)
+			}
+		})
+	}
+}
+
 // TestLayoutWithARootAway: while the image disk is not mounted, the folder below
 // its mount point must not count as the place of images.
 func TestLayoutWithARootAway(t *testing.T) {

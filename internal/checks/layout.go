@@ -94,15 +94,20 @@ func judgeLayout(layout fsstats.Layout, problem string) doctor.Result {
 			notes = append(notes, fmt.Sprintf("%s: %s", p.Role, p.Note))
 		}
 	}
+	var remedies []string
+	if len(notes) > 0 {
+		remedies = append(remedies, "correct the paths under filesystems in the configuration, or make the missing folders")
+	}
 	if problem != "" {
 		notes = append(notes, problem)
+		remedies = append(remedies, "cleave measures again by itself; if the problem stays, see `journalctl -u cleave`")
 	}
 	switch {
 	case kind == fsstats.LayoutUnknown:
 		return doctor.Failed("the filesystem of a role is unknown", "correct the paths under filesystems in the configuration")
 	case len(notes) > 0:
 		return doctor.Warned(fmt.Sprintf("%s (%s); %s", kind, strings.Join(places, ", "), strings.Join(notes, "; ")),
-			"correct the paths under filesystems in the configuration, or make the missing folders")
+			strings.Join(remedies, "; "))
 	default:
 		return doctor.Passed("%s (%s)", kind, strings.Join(places, ", "))
 	}
