@@ -108,7 +108,7 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 		s = &old
 	} else {
 		s.began, s.ended, s.lookups = began, time.Now(), s.lookUp()
-		asked = asked && !s.lostRuntime
+		asked = !s.lostRuntime
 	}
 	s.kubelet = settings
 	old := o.surveyed.Swap(s)
