@@ -59,6 +59,7 @@ func (n lifeNode) staysHealthy(ref string) {
 	n.sh("grep -aq ^/sbin/init /proc/1/cmdline")
 	n.start("last", ref, idle)
 	n.doctorFinds("after a reboot", want...)
+	n.doctorFindsAtRest(want...)
 	if n.form == modeCRIO {
 		n.reportsOtherSocketUnit()
 	}
@@ -72,9 +73,12 @@ func (f form) splitsUnderPods() bool {
 // findingLine matches a warning or a failure in doctor's table, with its level and the column of its check.
 var findingLine = regexp.MustCompile(`(?m)^(warn|fail)  (.{22})`)
 
-// forecastLine matches a warning about the disks that has no other reason than forecasts.
+// forecast matches the start of a forecast in doctor's table.
+const forecast = `\S+ \([^)]*\) will be short in `
+
+// forecastLine matches a warning about the disks that has a forecast, and no other reason than forecasts.
 var forecastLine = regexp.MustCompile(
-	`(?m)^warn  disks +((\S+ \([^)]*\) will be short in |growing fastest: |the kubelet does not watch )[^;\n]*(; )?)+$`)
+	`(?m)^warn  disks +` + forecast + `[^;\n]*(; (` + forecast + `|growing fastest: |the kubelet does not watch )[^;\n]*)*$`)
 
 // doctorFinds runs doctor once, and compares its warnings and failures with those in want, such as "warn two disks". It allows
 // forecasts: a test node's disks are so small that the pulls and copies of its setup would fill them in minutes.
