@@ -309,6 +309,10 @@ func add(w *tar.Writer, name string, f File) (err error) {
 	return err
 }
 
+// cheapToEmulate are kernel parameters that halve the time in which a guest starts a program or walks a tree. With
+// random addresses, qemu translates the libraries anew for each process. Each retpoline costs it a lookup of translated code.
+const cheapToEmulate = "norandmaps mitigations=off"
+
 // args are the arguments for qemu. The root's image in the cache is never written to.
 func (m machine) args() []string {
 	snapshot := "on"
@@ -322,7 +326,7 @@ func (m machine) args() []string {
 		"-accel", "tcg", "-smp", "1", "-m", m.memory(),
 		"-display", "none", "-monitor", "none", "-nodefaults", "-no-reboot",
 		"-kernel", m.System.kernel,
-		"-append", "console=ttyS0 root=/dev/nvme0n1 rw quiet systemd.show_status=0 panic=-1",
+		"-append", "console=ttyS0 root=/dev/nvme0n1 rw quiet systemd.show_status=0 panic=-1 " + cheapToEmulate,
 		"-drive", "file=" + escape(m.root()) + ",format=raw,if=none,id=root,cache=unsafe,snapshot=" + snapshot,
 		"-device", "nvme,serial=root,drive=root",
 		"-serial", "file:" + m.at("console.log"), "-serial", "file:" + m.at("said.log"),
