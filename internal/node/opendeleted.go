@@ -56,7 +56,7 @@ type openFiles struct {
 	// moved is since when a gap differs from then.
 	moved time.Time
 	// again asks for one more search without a sign. Either the last one found much more than the one before, and the
-	// files may have grown a little since, or it left a rise unexplained.
+	// files may have grown a little since, or it left a change unexplained.
 	again bool
 	// urgent says that a disk is near its line: a change then needs no time to settle.
 	urgent bool
@@ -135,11 +135,13 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 	return o.again || moved && (o.urgent || now.Sub(o.moved) >= openSettle) || found && now.Sub(o.searched) >= openMaxAge
 }
 
-// settle notes what a search has left unattributed. A rise gets a second search: the first may have come before the file
-// was deleted, or before a survey had found its container.
+// settle notes what a search has left unattributed. A change gets a second search. After a rise, the first may have come
+// before the file was deleted, or before a survey had found its container. After a fall, it may have counted a file that
+// was closed before it ended.
 func (o *openFiles) settle(unattributed map[index.FS]int64) {
 	for fs, gap := range unattributed {
-		o.again = o.again || o.counts(gap-o.unattributed[fs])
+		change := gap - o.unattributed[fs]
+		o.again = o.again || o.counts(max(change, -change))
 	}
 	o.unattributed = unattributed
 }

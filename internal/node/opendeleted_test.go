@@ -141,6 +141,31 @@ func TestNearTheLineOpenFilesNeedNoSign(t *testing.T) {
 	}
 }
 
+// A pod ends after a search has seen its file, and before that search is over. Its figure then stands for space that is free.
+func TestAFallDuringASearchIsSearchedForAgain(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name      string
+		fall      int64
+		wantAgain bool
+	}{
+		{name: "a large file was closed", fall: 800 << 20, wantAgain: true},
+		{name: "a small file was closed", fall: openMinChange - 1},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			const before = 1 << 30
+			files := &openFiles{searched: time.Now(), unattributed: map[index.FS]int64{"fs": before}}
+			files.counted.Store(true)
+			fallen := map[index.FS]int64{"fs": before - tc.fall}
+			files.settle(fallen)
+			if got := files.due(files.searched.Add(openEvery), fallen); got != tc.wantAgain {
+				t.Errorf("another search is due: %t, want %t", got, tc.wantAgain)
+			}
+		})
+	}
+}
+
 // A search comes before the survey that finds the file's container. After it no figure changes any more.
 func TestAnUnexplainedRiseIsSearchedForTwice(t *testing.T) {
 	t.Parallel()
