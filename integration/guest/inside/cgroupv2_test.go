@@ -332,6 +332,10 @@ func (n unifiedNode) watchesAndEvicts(t *testing.T, name string, hostUsers bool,
 		}
 		run(t, "rm", "/srv/"+name+"/go")
 	}()
+	var before syscall.Statfs_t
+	if err := syscall.Statfs("/", &before); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.WriteFile("/srv/"+name+"/go", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -341,8 +345,9 @@ func (n unifiedNode) watchesAndEvicts(t *testing.T, name string, hostUsers bool,
 	}
 	soon(t, "the space is back", func() error {
 		var fs syscall.Statfs_t
-		if err := syscall.Statfs("/", &fs); err != nil || fs.Bavail < fs.Blocks/4 {
-			return errors.Join(err, fmt.Errorf("%d of %d blocks are free", fs.Bavail, fs.Blocks))
+		// The bystanders go on writing.
+		if err := syscall.Statfs("/", &fs); err != nil || fs.Bavail < before.Bavail/10*9 {
+			return errors.Join(err, fmt.Errorf("%d blocks are free, and %d were before", fs.Bavail, before.Bavail))
 		}
 		return nil
 	})
