@@ -16,7 +16,7 @@ const (
 	// multiple of what the last one took: 2 % of a core at most.
 	renewRest = 50
 	// renewMost is the longest such pause while there is no picture: nothing can
-	// be planned without one.
+	// be planned without one, and a reading may take longer than a plan can wait.
 	renewMost = 10 * time.Second
 	// currentFor is how long a picture counts as current if no event reported a
 	// change: leases, downloads and views have none (CTD-92).
@@ -46,7 +46,8 @@ type Cache struct {
 	// Forget.
 	last *inventory.Picture
 	mark Mark
-	took time.Duration
+	// made is when the last picture was ready; guarded by mu.
+	made time.Time
 }
 
 // NewCache returns a Cache of what r reads. It has no picture yet.
@@ -60,22 +61,28 @@ func NewCache(r *Reader, deviceOf DeviceOf) *Cache {
 func (c *Cache) Run(ctx context.Context) error {
 	following := make(chan error, 1)
 	go func() { following <- c.reader.Follow(ctx) }()
-	var mark Mark
-	for next, changed := time.Now(), time.Now(); ctx.Err() == nil; {
-		now := time.Now()
+	var (
+		mark Mark
+		// ended is when the last reading in the background ended, and rest the pause that it has earned.
+		ended time.Time
+		rest  time.Duration
+	)
+	for changed := time.Now(); ctx.Err() == nil; {
 		if !c.reader.Since(mark) {
-			mark, changed = c.reader.Mark(), now
+			mark, changed = c.reader.Mark(), time.Now()
 		}
 		var renewed *inventory.Picture
-		if !now.Before(next) && c.mu.take(ctx) == nil {
+		if c.mu.take(ctx) == nil {
+			now := time.Now()
+			if c.last == nil {
+				rest = min(rest, renewMost)
+			}
 			settled := now.Sub(changed) >= settledAfter
-			if c.expiredLocked(now) || settled && !c.currentLocked(now) {
+			outdated := c.expiredLocked(now) || settled && !c.currentLocked(now)
+			if outdated && now.Sub(ended) >= rest {
 				_ = c.renewLocked(ctx) //nolint:errcheck // a caller that needs one tries again, and gets the error
-				rest := renewRest * c.took
-				if c.last == nil {
-					rest = min(rest, renewMost)
-				}
-				next, renewed = time.Now().Add(rest), c.last
+				ended, renewed = time.Now(), c.last
+				rest = renewRest * ended.Sub(now)
 			}
 			c.mu.give()
 		}
@@ -98,16 +105,27 @@ func (c *Cache) currentLocked(now time.Time) bool {
 	return !c.expiredLocked(now) && c.reader.Since(c.mark)
 }
 
+// recentLocked says whether the last picture is at most maxAge old. Until the picture expires, the time that
+// it took to make does not count: a new one would take as long.
+func (c *Cache) recentLocked(now time.Time, maxAge time.Duration) bool {
+	if c.last == nil {
+		return false
+	}
+	if c.expiredLocked(now) {
+		return now.Sub(c.last.At) <= maxAge
+	}
+	return now.Sub(c.made) <= maxAge
+}
+
 // renewLocked makes a new picture.
 func (c *Cache) renewLocked(ctx context.Context) error {
-	began, mark := time.Now(), c.reader.Mark()
+	mark := c.reader.Mark()
 	c.last = nil
 	p, err := c.measurer.picture(ctx, c.reader.Read)
-	c.took = time.Since(began)
 	if err != nil {
 		return err
 	}
-	c.last, c.mark = p, mark
+	c.last, c.mark, c.made = p, mark, time.Now()
 	return nil
 }
 
@@ -124,7 +142,7 @@ func (c *Cache) Picture(ctx context.Context, maxAge time.Duration, enough func(*
 	if c.currentLocked(now) {
 		return c.last, nil
 	}
-	if c.last != nil && enough != nil && now.Sub(c.last.At) <= maxAge && enough(c.last) {
+	if enough != nil && c.recentLocked(now, maxAge) && enough(c.last) {
 		return c.last, nil
 	}
 	if err := c.renewLocked(ctx); err != nil {

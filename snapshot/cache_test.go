@@ -20,15 +20,20 @@ type shelf struct {
 	takes    time.Duration
 }
 
-func (s *shelf) Read(context.Context) (*inventory.Contents, error) {
-	time.Sleep(s.takes) //nolint:forbidigo // time is the bubble's
+func (s *shelf) Read(ctx context.Context) (*inventory.Contents, error) {
+	began := time.Now()
+	select {
+	case <-time.After(s.takes):
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readings++
 	if s.err != nil {
 		return nil, s.err
 	}
-	return &inventory.Contents{At: time.Now()}, nil
+	return &inventory.Contents{At: began}, nil
 }
 
 func (*shelf) Follow(ctx context.Context) error { <-ctx.Done(); return nil }
@@ -128,4 +133,54 @@ func TestRunKeepsItUpToDate(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// A plan waits 5 s for a picture, and asks again a second later. Where a reading takes longer, it gets the
+// one from the background.
+func TestAStoreThatIsReadSlowly(t *testing.T) {
+	t.Parallel()
+	const patience = 5 * time.Second
+	for _, c := range []struct {
+		name    string
+		takes   time.Duration
+		changes bool
+		want    bool
+	}{
+		{"at rest", 20 * time.Second, false, true},
+		{"changing all the time", 20 * time.Second, true, true},
+		{"outdated when the reading ends", currentFor + time.Second, true, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				s := &shelf{takes: c.takes}
+				x := &Cache{reader: s, measurer: NewMeasurer(nil, nil), mu: newLock()}
+				ctx, cancel := context.WithCancel(t.Context())
+				done := make(chan error, 1)
+				go func() { done <- x.Run(ctx) }()
+				time.Sleep(3 * currentFor) //nolint:forbidigo // time is the bubble's
+				asked := time.Now()
+				var got *inventory.Picture
+				for got == nil && time.Since(asked) < 2*(c.takes+patience) {
+					if c.changes {
+						s.change()
+					}
+					waiting, giveUp := context.WithTimeout(ctx, patience)
+					got, _ = x.Picture(waiting, patience, func(*inventory.Picture) bool { return true }) //nolint:errcheck // it asks again
+					giveUp()
+					time.Sleep(time.Second) //nolint:forbidigo // time is the bubble's
+				}
+				if (got != nil) != c.want {
+					t.Errorf("a picture after %s: %t, want %t", time.Since(asked), got != nil, c.want)
+				}
+				if got != nil && got.At.Before(asked) {
+					t.Errorf("the picture is from %s before the first request", asked.Sub(got.At))
+				}
+				cancel()
+				if err := <-done; err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
 }
