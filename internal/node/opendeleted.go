@@ -107,17 +107,23 @@ func (o *openFiles) devices() map[string]fsstats.Device {
 	return out
 }
 
+// differs says whether the unattributed bytes of a filesystem have changed enough since the last search.
+func (o *openFiles) differs(unattributed map[index.FS]int64) bool {
+	for fs, gap := range unattributed {
+		change := gap - o.unattributed[fs]
+		if o.counts(max(change, -change)) {
+			return true
+		}
+	}
+	return false
+}
+
 // due says whether to search now, given the unattributed bytes. The first search needs no sign.
 func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 	if !o.counted.Load() && (o.searched.IsZero() || now.Sub(o.searched) >= openEvery) {
 		return true
 	}
-	moved := false
-	for fs, gap := range unattributed {
-		if d := gap - o.unattributed[fs]; o.counts(max(d, -d)) {
-			moved = true
-		}
-	}
+	moved := o.differs(unattributed)
 	switch {
 	case !moved:
 		o.moved = time.Time{}
@@ -139,10 +145,7 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 // before the file was deleted, or before a survey had found its container. After a fall, it may have counted a file that
 // was closed before it ended.
 func (o *openFiles) settle(unattributed map[index.FS]int64) {
-	for fs, gap := range unattributed {
-		change := gap - o.unattributed[fs]
-		o.again = o.again || o.counts(max(change, -change))
-	}
+	o.again = o.again || o.differs(unattributed)
 	o.unattributed = unattributed
 }
 
