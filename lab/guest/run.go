@@ -309,7 +309,7 @@ func add(w *tar.Writer, name string, f File) (err error) {
 	return err
 }
 
-// cheapToEmulate are kernel parameters that halve the time in which a guest starts a program or walks a tree. With
+// cheapToEmulate are kernel parameters that shorten the time in which a guest starts a program or walks a tree. With
 // random addresses, qemu translates the libraries anew for each process. Each retpoline costs it a lookup of translated code.
 const cheapToEmulate = "norandmaps mitigations=off"
 
