@@ -1,6 +1,7 @@
 package evict
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -497,9 +498,9 @@ func severalBudgets(err error) bool {
 }
 
 // await waits until no container of the pod runs, then for its bytes.
-func (a *attempt) await(ctx context.Context) error {
+func (a *attempt) await(unlimited context.Context) error {
 	limit := bareWait + time.Duration(a.out.GraceSeconds)*3*time.Second/2
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(unlimited, limit)
 	defer cancel()
 	p := &a.order.Pod
 	if a.order.Hard && a.o.Runtime != nil && a.out.Way != "" && a.out.Way != ByKill && !a.canComplete() {
@@ -530,11 +531,29 @@ func (a *attempt) await(ctx context.Context) error {
 		if err == nil {
 			phase = found.Phase
 		}
-		if waitErr := rest(ctx, lookEvery); waitErr != nil {
-			return fmt.Errorf("%w within %s: %w", ErrStays, limit, errors.Join(last, err, waitErr))
+		waitErr := rest(ctx, lookEvery)
+		if waitErr == nil {
+			continue
 		}
+		if a.endedInRuntime(unlimited, cmp.Or(phase, p.Phase)) {
+			a.out.EndedAt = now()
+			return nil // its containers stay, since the kubelet may not have seen how they exited
+		}
+		return fmt.Errorf("%w within %s: %w", ErrStays, limit, errors.Join(last, err, waitErr))
 	}
 	return a.release(ctx, remove)
+}
+
+// endedInRuntime says whether a pod has ended although a slow kubelet or API server still reports an earlier phase.
+// A Pending pod may only be waiting for its next container.
+func (a *attempt) endedInRuntime(ctx context.Context, phase string) bool {
+	if a.o.Runtime == nil || phase != "Running" || ctx.Err() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastCalls)
+	defer cancel()
+	runs, err := a.o.Runtime.Runs(ctx, a.order.Pod.UID)
+	return err == nil && !runs
 }
 
 // release waits for the bytes of a pod that has ended. With remove it removes its containers first.

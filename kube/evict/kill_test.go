@@ -105,7 +105,7 @@ func TestPodsThatCanComplete(t *testing.T) {
 		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may reserve mark kill remove"},
 		{name: "the API server is away", order: Order{Pod: never, Hard: true}, api: fakeAPI{get: errDown}, want: ErrUnreachable},
 		{name: "only a sidecar ran", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may reserve mark kill delete remove"},
-		{name: "the kubelet is slow", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, want: ErrStays, way: ByKill, calls: "may reserve mark kill"},
+		{name: "a container survives", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, want: ErrStays, way: ByKill, calls: "may reserve mark kill"},
 		{name: "the runtime goes away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may reserve mark kill"},
 		{name: "OnFailure, the runtime is away", order: Order{Pod: onFailure, Hard: true}, runtime: fakeRuntime{err: errDown}, want: errDown, calls: "may may reserve kill"},
 	} {
@@ -122,6 +122,37 @@ func TestPodsThatCanComplete(t *testing.T) {
 					t.Errorf("the eviction was reported %d times", told)
 				}
 			})
+		})
+	}
+}
+
+// The kubelet does not report the end of an evicted pod in time. Then the runtime says whether the eviction counts.
+func TestAPodWhoseStatusLags(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		phase string
+		// after changes the runtime and the API server once the containers are killed.
+		after func(*fakeRuntime)
+		want  error
+	}{
+		"no container runs":             {"Running", func(r *fakeRuntime) { r.exited = true }, nil},
+		"and the API server is away":    {"Running", func(r *fakeRuntime) { r.exited, r.api.get = true, errDown }, nil},
+		"a container runs":              {"Running", func(*fakeRuntime) {}, ErrStays},
+		"the containers are unknown":    {"Running", func(r *fakeRuntime) { r.exited, r.listErr = true, errDown }, ErrStays},
+		"its next container may follow": {"Pending", func(r *fakeRuntime) { r.exited, r.api.get = true, errDown }, ErrStays},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			now := pod(restarts(corev1.RestartPolicyNever), func(p *kube.Pod) { p.Phase = tc.phase })
+			api := &fakeAPI{pod: &now}
+			runtime := &fakeRuntime{api: api, survives: true}
+			runtime.killed = func() { tc.after(runtime) }
+			out, err := New(api, Options{Runtime: runtime}).Evict(t.Context(), Order{Pod: now, Hard: true})
+			if !errors.Is(err, tc.want) || (out.EndedAt != nil) != (tc.want == nil) {
+				t.Errorf("%s: ended at %v with %v, want %v", name, out.EndedAt, err, tc.want)
+			}
+			if slices.Contains(api.calls, "remove") {
+				t.Errorf("%s: containers were removed before the kubelet had seen them exit", name)
+			}
 		})
 	}
 }
