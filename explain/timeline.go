@@ -140,7 +140,11 @@ func Events(r record.Record) (out []Event) {
 		out = append(out, Event{At: r.Input.Now, What: "reclaimed", Text: text, Deleted: s.Deleted(), FreedBytes: freedBytes(s)})
 	}
 	if r.Verdict != nil && r.Verdict.Resolved {
-		add(r.Input.Now, "enough", "no pod had to be evicted")
+		text := "no pod had to be evicted"
+		if slices.ContainsFunc(r.State.Gone, func(gone engine.Departure) bool { return r.Leaving(gone.UID) }) {
+			text = "no other pod had to be evicted" // the space may be that of the evicted one
+		}
+		add(r.Input.Now, "enough", text)
 	}
 	for _, gone := range r.Evicted {
 		e := Event{At: gone.At, What: "evicted", UID: gone.UID, Text: evictionText(r, gone)}
