@@ -1,0 +1,68 @@
+package crio
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/lab/kube"
+	"github.com/cleave-cri/cleave/lab/wait"
+)
+
+// The kubelet is frozen for longer than an eviction waits, so the evicted pod stays Running and keeps its writable layer.
+// The eviction counts all the same, and no other follows.
+func TestAnEvictionWhileTheKubeletIsFrozen(t *testing.T) {
+	if !long() {
+		t.Skip("takes minutes: `make test-crio` runs it")
+	}
+	settings := eviction(map[string]string{"nodefs.available": "50%"})
+	c := start(t, options{mode: config.ModeCRI, settings: settings, cleave: func(cfg *config.Config) {
+		cfg.Reclaim.Enabled, cfg.Reclaim.Evict = true, true
+	}})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
+	writer := script("writer", "while [ ! -e /go ]; do sleep 0.1; done; sleep 2; fallocate -l 1100M /f; sleep 100000")
+	for _, s := range []kube.PodSpec{innocent(), writer} {
+		_, err := c.plane.Run(ctx, s)
+		testnode.Must(t, err)
+	}
+	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
+	s, err := c.node.Cleave.Status(ctx)
+	if err != nil || s.Reclaim.KubeletPID == 0 {
+		t.Fatalf("cleave has found no kubelet: %v", err)
+	}
+	_, err = c.plane.Exec(ctx, "writer", "touch", "/go")
+	testnode.Must(t, err)
+	testnode.Must(t, syscall.Kill(s.Reclaim.KubeletPID, syscall.SIGSTOP))
+	resume := sync.OnceFunc(func() { testnode.Must(t, syscall.Kill(s.Reclaim.KubeletPID, syscall.SIGCONT)) })
+	defer resume()
+
+	oneEviction := func() error {
+		s, err := c.node.Cleave.Status(ctx)
+		if err != nil {
+			return err
+		}
+		counts := s.Reclaim.Counts
+		if counts.EvictionsFailed > 0 {
+			t.Fatalf("an eviction has failed: %+v", counts)
+		}
+		if counts.Evicted != 1 || len(s.Reclaim.Leaving) > 0 {
+			return fmt.Errorf("it counts %+v, and %v is leaving", counts, s.Reclaim.Leaving)
+		}
+		return nil
+	}
+	wait.Eventually(ctx, t, "the eviction is over", oneEviction)
+	<-time.After(20 * time.Second) // the disk may still be short
+	testnode.Must(t, oneEviction())
+	testnode.Prints(ctx, t, c.node.Cleave, `evicted +default/writer`, "timeline")
+
+	resume()
+	// The kubelet may find the disk short, and put its own message into the pod's status.
+	_, err = c.plane.WaitPod(ctx, "writer", "be evicted", evicted)
+	testnode.Must(t, err)
+}
