@@ -19,10 +19,12 @@ func TestCgroupV2(t *testing.T) {
 	run, system := lab(t)
 	o := withKubernetes(t, "CLEAVE_INSIDE_CGROUP_V2")
 	withChartPod(t, &o, "{reclaim: true, evict: true, config: {measure: {maxCorePercent: 100}}}", map[string]any{
-		// On an emulated processor a pod takes longer to end than the kubelet waits, so only cleave has a line for space.
+		// Only cleave has a line for space, so that the kubelet evicts no pod while the filler ends.
 		"evictionHard": map[string]string{"nodefs.inodesFree": "1%"}, "imageGCHighThresholdPercent": 100,
 	})
-	course(t, run, system, "TestCgroupV2", o)
+	prepared := prepare(t, system, "TestCgroupV2", o)
+	prepared.OwnClock = true
+	runGuest(t, run, prepared, "TestCgroupV2")
 }
 
 // withChartPod makes it a node without cleave that has the pod for the chart's values at hand, and these settings of the kubelet.

@@ -44,7 +44,7 @@ type step struct {
 // leave anything behind.
 //
 // CLEAVE_LAB_SLOWDOWN=5 multiplies the lab's time limits for the emulated processor; the tests' assertions stay as they are.
-// Doctor's own limit of 10 s does not grow, so the host has to be otherwise idle. The steps' logs are in dist/fresh.
+// The steps' logs are in dist/fresh.
 func TestFreshMachine(t *testing.T) {
 	run, system := labAlone(t)
 	m := prepareMachine(t, run, system)
@@ -237,7 +237,7 @@ func (m freshMachine) boot(t *testing.T, within string, steps []step) {
 		command += guest.Login + " " + shell.Quote(fmt.Sprintf(". /guest/profile; step %s %s %s", within, s.name, shell.Quote(results))) + "\n"
 	}
 	r, err := guest.Run(t.Context(), m.run, guest.Options{
-		System: m.system, Shares: m.shares, Files: files, Command: command, MemoryMiB: 8192, Limit: 90 * time.Minute,
+		System: m.system, Shares: m.shares, Files: files, Command: command, MemoryMiB: 8192, OwnClock: true, Limit: 90 * time.Minute,
 	})
 	t.Logf("the guest with Linux %s lived %s and said:\n%s", m.system.Version, r.Took.Round(time.Second), r.Said)
 	check(t, err)

@@ -23,7 +23,7 @@ func installAndReboot(t *testing.T, run *cleanup.Run, system guest.System) {
 	o.Command += "\n" + guestnode.StartAtBoot + runInside("TestImagesBeforeReboot")
 	options, err := guestnode.Prepare(t.Context(), t.TempDir(), o)
 	check(t, err)
-	options.System, options.Limit = system, time.Hour
+	options.System, options.Limit, options.OwnClock = system, time.Hour, true
 	options.KeepDisks, options.KeepRoot = run.Dir(), true
 	runGuest(t, run, options, "TestImagesBeforeReboot")
 

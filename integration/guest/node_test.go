@@ -96,6 +96,12 @@ func passedInside(t *testing.T, test, said string) {
 // command.
 func course(t *testing.T, run *cleanup.Run, system guest.System, test string, o guestnode.Options) {
 	t.Helper()
+	runGuest(t, run, prepare(t, system, test, o), test)
+}
+
+// prepare returns the guest for a course.
+func prepare(t *testing.T, system guest.System, test string, o guestnode.Options) guest.Options {
+	t.Helper()
 	equip(t, &o)
 	o.Command += runInside(test)
 	prepared, err := guestnode.Prepare(t.Context(), t.TempDir(), o)
@@ -103,7 +109,7 @@ func course(t *testing.T, run *cleanup.Run, system guest.System, test string, o 
 		t.Fatal(err)
 	}
 	prepared.System, prepared.Limit = system, time.Hour
-	runGuest(t, run, prepared, test)
+	return prepared
 }
 
 // runGuest boots a guest whose command runs one of the tests of package inside.

@@ -103,7 +103,7 @@ func suites() []row {
 		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet|CRIO|LogicalVolumes)$"}},
 	}, {
 		name: "test-guest-cgroup-v2", about: "Owners and evictions on cgroup v2, from the host and from the chart's pod; user namespaces, nested containers",
-		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
+		takes: "7 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
 		steps: []step{goTest{name: "guest-cgroup-v2", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCgroupV2$", noRace: true}},
 	}, {
 		name: "test-guest-large", about: "On cgroup v2, cleave counts 200 000 files in each of its forms beside pods with little memory, and none is evicted",

@@ -76,6 +76,10 @@ type Options struct {
 	Cut func(ctx context.Context, said func() string)
 	// MemoryMiB is the guest's memory in MiB; 0 means 1024.
 	MemoryMiB int
+	// OwnClock lets the guest's clock advance by 1 ns for each instruction, and with the host's only while the guest is
+	// idle. Its programs then see the same processor on any host. By the host's clock, the polling of a kubelet and an API
+	// server can take all of an emulated processor. It is no clock to measure disks by.
+	OwnClock bool
 	// Limit is how long the guest may live, boot included; 0 means 5 minutes.
 	Limit time.Duration
 }
@@ -330,6 +334,9 @@ func (m machine) args() []string {
 		"-drive", "file=" + escape(m.root()) + ",format=raw,if=none,id=root,cache=unsafe,snapshot=" + snapshot,
 		"-device", "nvme,serial=root,drive=root",
 		"-serial", "file:" + m.at("console.log"), "-serial", "file:" + m.at("said.log"),
+	}
+	if m.OwnClock {
+		args = append(args, "-icount", "shift=0,sleep=on")
 	}
 	add := func(path, serial, more string) {
 		id := "disk-" + serial
