@@ -141,8 +141,8 @@ func Events(r record.Record) (out []Event) {
 	}
 	if r.Verdict != nil && r.Verdict.Resolved {
 		text := "no pod had to be evicted"
-		if slices.ContainsFunc(r.State.Gone, func(gone engine.Departure) bool { return r.Leaving(gone.UID) }) {
-			text = "no other pod had to be evicted" // the space may be that of the evicted one
+		if anyIsLeaving(r) {
+			text = "no other pod had to be evicted"
 		}
 		add(r.Input.Now, "enough", text)
 	}
