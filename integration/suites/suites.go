@@ -88,7 +88,7 @@ func suites() []row {
 		steps: []step{goTest{name: "release", env: "CLEAVE_RELEASE=1", packages: "./packaging/release", flags: "-timeout 60m -run ^Test(SameBytesTwice|GoInstall)$", noRace: true}},
 	}, {
 		name: "test-fresh-machine", about: "On a Debian 13 that has just booted: the demo, the lab's guide, tests with pods in a login and in a container; an install with a reboot",
-		takes: "40 min", root: true, distro: "guest", needs: "git history, quiet, 10 GiB", peers: kubernetes(),
+		takes: "90 min", root: true, distro: "guest", needs: "git history, quiet, 10 GiB", peers: kubernetes(),
 		vars: []variable{
 			{"BOOTS", "commands|login|container|odd|node", "the demo and the guide; tests in a login; in a container; containers that need repair or are refused; the install"},
 			{"PARTS", "", "a pattern for the steps of a boot, such as 'crio|status'"},

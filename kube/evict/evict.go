@@ -498,9 +498,9 @@ func severalBudgets(err error) bool {
 }
 
 // await waits until no container of the pod runs, then for its bytes.
-func (a *attempt) await(unlimited context.Context) error {
+func (a *attempt) await(parent context.Context) error {
 	limit := bareWait + time.Duration(a.out.GraceSeconds)*3*time.Second/2
-	ctx, cancel := context.WithTimeout(unlimited, limit)
+	ctx, cancel := context.WithTimeout(parent, limit)
 	defer cancel()
 	p := &a.order.Pod
 	if a.order.Hard && a.o.Runtime != nil && a.out.Way != "" && a.out.Way != ByKill && !a.canComplete() {
@@ -535,7 +535,7 @@ func (a *attempt) await(unlimited context.Context) error {
 		if waitErr == nil {
 			continue
 		}
-		if a.endedInRuntime(unlimited, cmp.Or(phase, p.Phase)) {
+		if a.endedInRuntime(parent, cmp.Or(phase, p.Phase)) {
 			a.out.EndedAt = now()
 			return nil // its containers stay, since the kubelet may not have seen how they exited
 		}
