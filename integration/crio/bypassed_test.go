@@ -3,8 +3,6 @@ package crio
 import (
 	"context"
 	"fmt"
-	"sync"
-	"syscall"
 	"testing"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -41,18 +39,7 @@ func TestEvictionBesideAnImageThatOnlyTheKubeletMayDelete(t *testing.T) {
 		}
 	}
 	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
-	s, err := c.node.Cleave.Status(ctx)
-	if err != nil || s.Reclaim.KubeletPID == 0 {
-		t.Fatalf("cleave has found no kubelet: %v", err)
-	}
-	signal := func(which syscall.Signal) {
-		if err := syscall.Kill(s.Reclaim.KubeletPID, which); err != nil {
-			t.Error(err)
-		}
-	}
-	// So that all of it happens between two of its passes.
-	signal(syscall.SIGSTOP)
-	resume := sync.OnceFunc(func() { signal(syscall.SIGCONT) })
+	resume := c.freezeKubelet(ctx, t) // so that all of it happens between two of its passes
 	defer resume()
 
 	cross(20)

@@ -1,7 +1,6 @@
 package crio
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,12 +9,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	knode "github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/wait"
@@ -25,11 +23,7 @@ import (
 // kubelet's own identity. A pod whose object is kept by a finalizer is evicted, and the eviction
 // ends when its containers are dead. The owner's next pod is sent back before it starts.
 func TestTheNodesMarkAndAFinalizer(t *testing.T) {
-	settings := eviction(map[string]string{"nodefs.available": "89%"})
-	settings["evictionPressureTransitionPeriod"] = "2m" // within which the next pod would fill the disk again
-	c := start(t, options{mode: config.ModeCRI, settings: settings, containersBytes: 20 << 30, cleave: func(cfg *config.Config) {
-		cfg.Reclaim.Enabled, cfg.Reclaim.Evict, cfg.Kube.Events = true, true, true
-	}})
+	c := startForReplacements(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	for _, mark := range []string{`"true"`, "null"} {
@@ -47,39 +41,15 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		})
 		t.Logf("the mark %s was known after %s", mark, time.Since(began).Round(10*time.Millisecond))
 	}
-	// No controller turns the condition into the taint here, and no scheduler heeds that.
-	taint := fmt.Appendf(nil, `{"spec":{"taints":[{"key":%q,"effect":"NoSchedule"}]}}`, corev1.TaintNodeDiskPressure)
-	if _, err := c.plane.Client().CoreV1().Nodes().Patch(ctx, kube.NodeName, types.MergePatchType, taint, metav1.PatchOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	writer := script("writer", `fallocate -l 850M /base; while [ ! -e /go ]; do sleep 0.1; done
-		while true; do dd if=/dev/zero bs=1M count=10 2>/dev/null >>/f; sleep 1; done`)
-	writer.ReplicaSet, writer.Once = "thumbs", false // it restarts, so an eviction deletes it
-	if _, err := c.plane.Run(ctx, writer); err != nil {
-		t.Fatal(err)
-	}
+	c.runReplacedWriter(ctx, t)
 	hold := func(finalizers string) {
 		if _, err := c.plane.Client().CoreV1().Pods(kube.Namespace).Patch(ctx, "writer", types.MergePatchType, []byte(`{"metadata":{"finalizers":`+finalizers+`}}`), metav1.PatchOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	hold(`["example.org/held"]`)
-	wait.Eventually(ctx, t, "cleave decides", func() error {
-		s, err := c.node.Cleave.Status(ctx)
-		if err == nil && (s.Reclaim.LookedAt == nil || s.Reclaim.Problem != "" || s.Reclaim.Outcome != engine.Calm) {
-			err = fmt.Errorf("its status is %+v", s.Reclaim)
-		}
-		return err
-	})
-	if _, err := c.plane.Exec(ctx, "writer", "touch", "/go"); err != nil {
-		t.Fatal(err)
-	}
-	next := script("next", "sleep 100000")
-	next.ReplicaSet = writer.ReplicaSet
-	_, err := c.plane.WaitPod(ctx, "writer", "be evicted", func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
-	if err := errors.Join(err, c.plane.Create(ctx, next)); err != nil {
-		t.Fatal(err)
-	}
+	c.awaitWritersEviction(ctx, t)
+	testnode.Must(t, c.plane.Create(ctx, replacement()))
 	var terminating time.Time
 	wait.Eventually(ctx, t, "the eviction is over", func() error {
 		s, err := c.node.Cleave.Status(ctx)
@@ -109,14 +79,5 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		t.Errorf("its object is to be there still: %+v, %v", p, err)
 	}
 	hold("null")
-	wait.Eventually(ctx, t, "the owner's next pod is gone", func() error {
-		p, err := c.plane.Client().CoreV1().Pods(kube.Namespace).Get(ctx, next.Name, metav1.GetOptions{})
-		if err == nil && p.Status.Phase == corev1.PodRunning {
-			t.Fatal("the owner's next pod has started")
-		}
-		if apierrors.IsNotFound(err) {
-			return nil
-		}
-		return cmp.Or(err, errors.New("it is still there"))
-	})
+	c.awaitSentBack(ctx, t)
 }

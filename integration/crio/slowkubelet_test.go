@@ -10,9 +10,41 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/internal/policy"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
+
+// freezeKubelet stops the kubelet's process until resume is called, which may be done more than once.
+func (c *cluster) freezeKubelet(ctx context.Context, t *testing.T) (resume func()) {
+	t.Helper()
+	s, err := c.node.Cleave.Status(ctx)
+	if err != nil || s.Reclaim.KubeletPID == 0 {
+		t.Fatalf("cleave has found no kubelet: %v", err)
+	}
+	testnode.Must(t, syscall.Kill(s.Reclaim.KubeletPID, syscall.SIGSTOP))
+	return sync.OnceFunc(func() { testnode.Must(t, syscall.Kill(s.Reclaim.KubeletPID, syscall.SIGCONT)) })
+}
+
+// The kubelet stalls during an eviction, and gets to the replacement later than a controller takes to make one. The node
+// still reports DiskPressure then, so the replacement is sent back.
+func TestAReplacementThatTheKubeletStartsLate(t *testing.T) {
+	if !long() {
+		t.Skip("takes minutes: `make test-crio` runs it")
+	}
+	c := startForReplacements(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
+	c.runReplacedWriter(ctx, t)
+	c.awaitWritersEviction(ctx, t)
+	resume := c.freezeKubelet(ctx, t)
+	defer resume()
+	testnode.Must(t, c.plane.Create(ctx, replacement()))
+	<-time.After(2 * policy.ReplicaSet.ReplacedWithin())
+	resume()
+	c.awaitSentBack(ctx, t)
+	testnode.Prints(ctx, t, c.node.Cleave, `turned away +default/next`, "timeline")
+}
 
 // The kubelet is frozen for longer than an eviction waits, so the evicted pod stays Running and keeps its writable layer.
 // The eviction counts all the same, and no other follows.
@@ -32,14 +64,9 @@ func TestAnEvictionWhileTheKubeletIsFrozen(t *testing.T) {
 		testnode.Must(t, err)
 	}
 	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
-	s, err := c.node.Cleave.Status(ctx)
-	if err != nil || s.Reclaim.KubeletPID == 0 {
-		t.Fatalf("cleave has found no kubelet: %v", err)
-	}
-	_, err = c.plane.Exec(ctx, "writer", "touch", "/go")
+	_, err := c.plane.Exec(ctx, "writer", "touch", "/go")
 	testnode.Must(t, err)
-	testnode.Must(t, syscall.Kill(s.Reclaim.KubeletPID, syscall.SIGSTOP))
-	resume := sync.OnceFunc(func() { testnode.Must(t, syscall.Kill(s.Reclaim.KubeletPID, syscall.SIGCONT)) })
+	resume := c.freezeKubelet(ctx, t)
 	defer resume()
 
 	oneEviction := func() error {
@@ -60,6 +87,7 @@ func TestAnEvictionWhileTheKubeletIsFrozen(t *testing.T) {
 	<-time.After(20 * time.Second) // the disk may still be short
 	testnode.Must(t, oneEviction())
 	testnode.Prints(ctx, t, c.node.Cleave, `evicted +default/writer`, "timeline")
+	c.stillRuns(ctx, t, "innocent")
 
 	resume()
 	// The kubelet may find the disk short, and put its own message into the pod's status.

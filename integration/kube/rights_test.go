@@ -326,7 +326,7 @@ func (c *cluster) announce(t *testing.T, client *kube.Client, node string) error
 	announcer := diskpressure.NewAnnouncer(func() bool { return true })
 	core, logs := observer.New(zap.WarnLevel)
 	go announcer.Run(ctx, client, zap.New(core))
-	if reported, _ := announcer.Announce(ctx, "a test", time.Minute); reported {
+	if inForce, _ := announcer.Announce(ctx, "a test", time.Minute); inForce() {
 		return nil
 	}
 	eventually(t, "the log says why", func(context.Context) error {

@@ -15,9 +15,12 @@ import (
 // How long an eviction waits for the node's taint, and one that is urgent.
 const taintWait, urgentTaintWait = 2 * time.Second, 500 * time.Millisecond
 
+// forgetAfter is longer than any replacement is expected.
+const forgetAfter = 5 * time.Minute
+
 // Pressure reports DiskPressure for the node; [diskpressure.Announcer] implements it.
 type Pressure interface {
-	Announce(ctx context.Context, why string, limit time.Duration) (tainted bool, end func(after time.Duration))
+	Announce(ctx context.Context, why string, limit time.Duration) (inForce func() bool, end func(after time.Duration))
 }
 
 // diverter carries out [engine.Eviction.Divert]. Each status of the kubelet clears the taint for a moment. So that the result
@@ -32,10 +35,13 @@ type diverter struct {
 	expected map[string]replacement
 }
 
-// replacement is a pod that comes before some time, and that is not among those that the node had.
+// replacement is a pod that is not among those that the node had.
 type replacement struct {
-	before time.Time
-	had    kube.View
+	// had are the node's pods at since.
+	since time.Time
+	had   kube.View
+	// isExpected says whether the scheduler is being kept away for its sake.
+	isExpected func() bool
 }
 
 // divert is called before an eviction, and ended after it. The eviction goes on even if no taint comes.
@@ -45,11 +51,11 @@ func (d *diverter) divert(ctx context.Context, e engine.Eviction, pod *kube.Pod,
 		limit = taintWait
 	}
 	lasts := controllerOf(pod).ReplacedWithin()
-	tainted, end := d.pressure.Announce(ctx, "a pod is evicted for "+string(e.Cause)+", and its replacement is kept away", limit)
-	if tainted && pod.ReplacedForFree() {
+	inForce, end := d.pressure.Announce(ctx, "a pod is evicted for "+string(e.Cause)+", and its replacement is kept away", limit)
+	if pod.ReplacedForFree() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.expected[pod.Owner] = replacement{time.Now().Add(lasts), pods}
+		d.expected[pod.Owner] = replacement{since: time.Now(), had: pods, isExpected: inForce}
 	}
 	return func() { end(lasts) }
 }
@@ -58,8 +64,13 @@ func (d *diverter) divert(ctx context.Context, e engine.Eviction, pod *kube.Pod,
 func (d *diverter) expects() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.expected, func(_ string, r replacement) bool { return time.Now().After(r.before) })
-	return len(d.expected) > 0
+	maps.DeleteFunc(d.expected, func(_ string, r replacement) bool { return time.Since(r.since) > forgetAfter })
+	for _, r := range d.expected {
+		if r.isExpected() {
+			return true
+		}
+	}
+	return false
 }
 
 // catch has a pod sent back that is about to start, if it is an expected replacement, and returns it; else nil.
@@ -70,8 +81,8 @@ func (d *diverter) catch(view kube.View, starting admission.Pod) *kube.Pod {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	expected := d.expected[pod.Owner]
-	if !time.Now().Before(expected.before) || has(expected.had, pod) {
+	expected, ok := d.expected[pod.Owner]
+	if !ok || !expected.isExpected() || has(expected.had, pod) {
 		return nil
 	}
 	select {
@@ -93,8 +104,8 @@ func (d *diverter) offerAgain(view kube.View, held admission.Pod) {
 	defer d.mu.Unlock()
 	select {
 	case d.slipped <- pod:
-		lasts := sendBackTimeout + controllerOf(pod).ReplacedWithin()
-		d.expected[pod.Owner] = replacement{time.Now().Add(lasts), view}
+		until := time.Now().Add(sendBackTimeout + controllerOf(pod).ReplacedWithin())
+		d.expected[pod.Owner] = replacement{since: time.Now(), had: view, isExpected: func() bool { return time.Now().Before(until) }}
 	default: // the kubelet's next try
 	}
 }

@@ -22,11 +22,15 @@ func TestWhichReplacementIsSentBack(t *testing.T) {
 	sibling.UID = "old"
 	for name, tc := range map[string]struct {
 		evicted, next *kube.Pod
-		after, seen   time.Duration
-		noTaint, want bool
+		// takes is how long the eviction takes, after how much later the next pod starts.
+		takes, after, seen       time.Duration
+		noTaint, lateTaint, want bool
 	}{
 		"one that has slipped in":     {evicted: web, next: web, want: true},
 		"one that comes later":        {evicted: web, next: web, after: controllerOf(web).ReplacedWithin()},
+		"the eviction was slow":       {evicted: web, next: web, takes: 20 * time.Second, want: true},
+		"later than a slow eviction":  {evicted: web, next: web, takes: 20 * time.Second, after: controllerOf(web).ReplacedWithin()},
+		"the taint came late":         {evicted: web, next: web, lateTaint: true, want: true},
 		"a pod that was here before":  {evicted: web, next: sibling},
 		"the node got no taint":       {evicted: web, next: web, noTaint: true},
 		"another owner's pod":         {evicted: web, next: of("apps/v1", "StatefulSet", "Pending")},
@@ -35,11 +39,16 @@ func TestWhichReplacementIsSentBack(t *testing.T) {
 		"it would cost an attempt":    {evicted: job, next: job},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			d := diverter{pressure: &fakePressure{fails: tc.noTaint, meanwhile: func() {}}, slipped: make(chan *kube.Pod, 2), expected: map[string]replacement{}}
-			d.divert(t.Context(), engine.Eviction{}, tc.evicted, kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now(), Pods: []*kube.Pod{sibling}}))()
+			pressure := &fakePressure{fails: tc.noTaint || tc.lateTaint, meanwhile: func() {}}
+			d := diverter{pressure: pressure, slipped: make(chan *kube.Pod, 2), expected: map[string]replacement{}}
+			ended := d.divert(t.Context(), engine.Eviction{}, tc.evicted, kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now(), Pods: []*kube.Pod{sibling}}))
+			d.expects() // another pod starts
+			<-time.After(tc.takes)
+			pressure.fails = tc.noTaint
+			ended()
 			<-time.After(tc.after)
 			view := kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now().Add(-tc.seen), Pods: []*kube.Pod{tc.next}})
-			catch := func() bool { return d.catch(view, admission.Pod{UID: tc.next.UID}) != nil }
+			catch := func() bool { return d.expects() && d.catch(view, admission.Pod{UID: tc.next.UID}) != nil }
 			if got, again := catch(), catch(); got != tc.want || again || len(d.slipped) > 0 != tc.want {
 				t.Errorf("%s: sent back %t, and the next one %t", name, got, again)
 			}

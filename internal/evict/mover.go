@@ -150,9 +150,9 @@ func (m *Mover) move(ctx context.Context, pod *kube.Pod, forNode, forPod string,
 	if m.mayAct() != nil {
 		return false
 	}
-	tainted, end := m.pressure.Announce(ctx, forNode, sendBackTimeout)
+	inForce, end := m.pressure.Announce(ctx, forNode, sendBackTimeout)
 	stillWaits := m.waiting(pod.UID, pod.Namespace, pod.Name) != nil
-	if tainted && stillWaits {
+	if inForce() && stillWaits {
 		gone = m.sendBack(ctx, pod, forPod+", which now reports DiskPressure")
 	}
 	if !gone {

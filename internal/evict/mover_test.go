@@ -21,9 +21,12 @@ type fakePressure struct {
 	lasts time.Duration
 }
 
-func (p *fakePressure) Announce(context.Context, string, time.Duration) (bool, func(time.Duration)) {
+func (p *fakePressure) Announce(context.Context, string, time.Duration) (inForce func() bool, end func(time.Duration)) {
 	p.meanwhile()
-	return !p.fails, func(after time.Duration) { p.lasts = after }
+	var until time.Time
+	inForce = func() bool { return !p.fails && (until.IsZero() || time.Now().Before(until)) }
+	end = func(after time.Duration) { p.lasts, until = after, time.Now().Add(after) }
+	return inForce, end
 }
 
 // The pull of a pod, or of its replacement, is stopped every 10 s.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -53,8 +54,10 @@ type Announcer struct {
 type announcement struct {
 	why   string
 	until time.Time
-	// tainted gets true once the node has the taint, and false if the right is missing. It also identifies the announcement.
-	tainted chan bool
+	// tainted is set once the node has had the taint.
+	tainted *atomic.Bool
+	// answered is woken then, and if the right is missing. It also identifies the announcement.
+	answered chan struct{}
 }
 
 // NewAnnouncer returns an Announcer, which sets the condition only while it is run. It takes its condition back as soon
@@ -64,24 +67,24 @@ func NewAnnouncer(kubeletIsCalm func() bool) *Announcer {
 }
 
 // Announce reports DiskPressure until some time after end is called. It waits up to limit for the taint. why becomes the
-// condition's message, which other tenants may read.
-func (a *Announcer) Announce(ctx context.Context, why string, limit time.Duration) (tainted bool, end func(after time.Duration)) {
+// condition's message, which other tenants may read. inForce is true from when the taint comes, also after the limit, until
+// the announcement is over.
+func (a *Announcer) Announce(ctx context.Context, why string, limit time.Duration) (inForce func() bool, end func(after time.Duration)) {
 	this := a.begin(why)
-	select {
-	case tainted = <-this.tainted:
-	case <-time.After(limit):
-	case <-ctx.Done():
+	wait.For(ctx, limit, this.answered)
+	isThis := func(o announcement) bool { return o.answered == this.answered }
+	inForce = func() bool {
+		return this.tainted.Load() && slices.ContainsFunc(a.current(), isThis)
 	}
-	return tainted, func(after time.Duration) {
+	end = func(after time.Duration) {
 		defer wait.Wake(a.news)
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		for i := range a.open {
-			if a.open[i].tainted == this.tainted {
-				a.open[i].until = time.Now().Add(after)
-			}
+		if i := slices.IndexFunc(a.open, isThis); i >= 0 {
+			a.open[i].until = time.Now().Add(after)
 		}
 	}
+	return inForce, end
 }
 
 // Stop ends all announcements.
@@ -98,7 +101,7 @@ func (a *Announcer) begin(why string) announcement {
 	a.current() // nothing else forgets old ones while no API server is known
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	this := announcement{why: why, until: time.Now().Add(longestAnnouncement), tainted: make(chan bool, 1)}
+	this := announcement{why: why, until: time.Now().Add(longestAnnouncement), tainted: new(atomic.Bool), answered: make(chan struct{}, 1)}
 	a.open = append(a.open, this)
 	wait.Wake(a.news)
 	return this
@@ -156,8 +159,11 @@ func (a *Announcer) keepUp(ctx context.Context, p *publisher) (err error) {
 		tainted, err = p.publish(ctx, latest)
 		denied := kube.Denied(err)
 		for _, o := range open {
-			if (tainted || denied) && len(o.tainted) == 0 { // nothing else sends
-				o.tainted <- tainted
+			if tainted {
+				o.tainted.Store(true)
+			}
+			if tainted || denied {
+				wait.Wake(o.answered)
 			}
 		}
 		rest := checkEvery

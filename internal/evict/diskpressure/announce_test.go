@@ -56,8 +56,8 @@ func TestAnnounce(t *testing.T) {
 			go a.Run(t.Context(), &tc.node, zap.NewNop())
 			<-time.After(time.Hour)
 			began := time.Now()
-			tainted, end := a.Announce(t.Context(), "why", 2*time.Second)
-			waited := time.Since(began)
+			inForce, end := a.Announce(t.Context(), "why", 2*time.Second)
+			tainted, waited := inForce(), time.Since(began)
 			if tc.lasts > 0 {
 				end(tc.lasts)
 			}
@@ -68,6 +68,37 @@ func TestAnnounce(t *testing.T) {
 			synctest.Wait()
 			if tainted != tc.tainted || waited != tc.waits || len(tc.node.set) != tc.patches {
 				t.Errorf("%s: tainted %t after %s, with %d patches", name, tainted, waited, len(tc.node.set))
+			}
+		})
+	}
+}
+
+// An announcement is in force from the taint, however late that comes, until it is over.
+func TestWhenAnAnnouncementIsInForce(t *testing.T) {
+	t.Parallel()
+	const lasts = 4 * time.Second
+	for name, tc := range map[string]struct {
+		// endedAfter is 0 if it is never ended. askedAfter counts from the end, if there is one.
+		taintAfter, endedAfter, askedAfter time.Duration
+		want                               bool
+	}{
+		"the taint comes late":            {taintAfter: 2 * time.Second, askedAfter: 3 * time.Second, want: true},
+		"it does not come":                {taintAfter: time.Hour, askedAfter: 3 * time.Second},
+		"just after a slow eviction":      {endedAfter: 20 * time.Second, askedAfter: lasts / 2, want: true},
+		"when the time after it has gone": {endedAfter: 20 * time.Second, askedAfter: lasts},
+		"the eviction hangs":              {askedAfter: longestAnnouncement},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := NewAnnouncer(func() bool { return false })
+			go a.Run(t.Context(), &fakeNode{taintAfter: tc.taintAfter}, zap.NewNop())
+			inForce, end := a.Announce(t.Context(), "why", time.Second)
+			if tc.endedAfter > 0 {
+				<-time.After(tc.endedAfter)
+				end(lasts)
+			}
+			<-time.After(tc.askedAfter)
+			if got := inForce(); got != tc.want {
+				t.Errorf("%s: in force is %t", name, got)
 			}
 		})
 	}
