@@ -26,6 +26,8 @@ type Relief struct {
 	// stepAt is the time of the controller's last step, and busy says that a pass has observed the node, or that a collection is in progress.
 	stepAt time.Time
 	busy   bool
+	// busySince is when that pass observed the node; zero if none is in progress.
+	busySince time.Time
 	// paused and pullsStopping may be newer than facts.
 	paused, pullsStopping bool
 
@@ -38,8 +40,8 @@ type Relief struct {
 // Relief says what the controller is doing about shortages.
 func (s State) Relief() Relief {
 	r := s.relief
-	passHasFigures := !s.pass.record.Input.Now.IsZero()
-	r.busy = passHasFigures || s.collection.active
+	r.busySince = s.pass.record.Input.Now
+	r.busy = !r.busySince.IsZero() || s.collection.active
 	r.paused = s.paused || s.settings.DryRun
 	return r
 }

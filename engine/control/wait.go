@@ -15,6 +15,8 @@ const (
 	slowRelease = WaitLimit - time.Second
 	// noticeLimit is how long a call waits for an idle controller's next step. A controller that takes longer hangs.
 	noticeLimit = 3 * time.Second
+	// kubeletLead is how long the kubelet may take to delete garbage, look again, and stop a writer.
+	kubeletLead = 2 * engine.EvictionLead
 	// staleFor is how long after a shortage a pass of the kubelet may still have its figures.
 	staleFor = 2 * time.Second
 	// dropLimit is how long one shortage after the other may cost the kubelet all its passes, which also enforce
@@ -125,6 +127,8 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 			return w.dropped(now, w.unreported), Deferred
 		}
 		return w.dropped(now, now), Deferred
+	case verdict.Reason != policy.Releasing && w.fillsDuringSlowPass(now, r, call):
+		return Wait{passed: true, spent: true, reason: policy.SlowDeletion}, Unable
 	case now.Sub(w.since) >= WaitLimit:
 		return Wait{passed: true, spent: true}, TimedOut
 	}
@@ -173,6 +177,19 @@ func (w Wait) controllerHangs(now time.Time, r Relief) bool {
 		return false
 	}
 	return now.Sub(w.since) >= noticeLimit && now.Sub(r.stepAt) >= noticeLimit
+}
+
+// fillsDuringSlowPass reports whether the disk is about to be full, by what it has lost during the call, while the controller
+// is held up in a pass. The controller evicts nothing until that pass ends.
+func (w Wait) fillsDuringSlowPass(now time.Time, r Relief, call Call) bool {
+	isSlow := !r.busySince.IsZero() && now.Sub(r.busySince) >= noticeLimit
+	waited := now.Sub(w.since)
+	if !isSlow || waited < time.Second {
+		return false
+	}
+	available := call.Seen[w.signal].Available
+	rate := float64(w.found-available) / waited.Seconds()
+	return rate > 0 && float64(available) < rate*kubeletLead.Seconds()
 }
 
 // outlastsCall reports whether space keeps coming free for longer than the call may wait, and the pass can be dropped

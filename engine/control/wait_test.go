@@ -225,6 +225,33 @@ func TestAControllerThatHangsDoesNotKeepTheKubelet(t *testing.T) {
 	k.calls(Unable, 3, func(time.Duration) { k.now = k.now.Add(PollPeriod) })
 }
 
+// The controller is held up in a reclaim, as by a runtime that answers slowly, while a pod goes on writing.
+func TestASlowReclaimDoesNotKeepTheKubeletUntilTheDiskIsFull(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		perSecond int64
+		want      Answer
+		seconds   int
+	}{
+		"the disk is full in 18 s": {gib / 2, Unable, 8},
+		"in 9 s":                   {gib, Unable, 3},
+		"in 90 s":                  {gib / 10, TimedOut, 15},
+		"it has stopped filling":   {0, TimedOut, 15},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			k := afterFallocate(t, world{})
+			k.now = k.now.Add(time.Second)
+			k.state, _ = Step(k.state, k.now, Polled{k.summary().Observe()})
+			k.state, _ = Step(k.state, k.now, k.observe()) // its plan is never answered
+			k.calls(tc.want, tc.seconds, func(time.Duration) {
+				k.now = k.now.Add(time.Second / 2)
+				k.available -= tc.perSecond / 2
+			})
+		})
+	}
+}
+
 // The space comes back, and the controller sees that, between a waiting call's measurement and its question.
 func TestAControllerThatIsDoneDoesNotCountAsHung(t *testing.T) {
 	t.Parallel()

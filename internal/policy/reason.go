@@ -29,7 +29,7 @@ const (
 	KubeletIsRight Reason = "LeftToKubelet"
 )
 
-// The reasons that only [Decide] gives. Each completes a sentence for people.
+// The reasons that no record has. Each completes a sentence for people.
 const (
 	EnoughSpace    Reason = "the disk has enough free space"
 	PullsHaveSpace Reason = "the running pulls fit"
@@ -49,5 +49,6 @@ const (
 	KubeletDeletes Reason = "the kubelet can end the shortage by deleting images, which cleave may not"
 	Unmeasured     Reason = "cleave lacks a fact that an eviction needs"
 	MayNotEvict    Reason = "evictions are off, or one has just failed"
+	SlowDeletion   Reason = "the disk would be full before cleave has finished deleting"
 	SlowEviction   Reason = "the eviction in progress frees no space in time"
 )
