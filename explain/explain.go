@@ -175,10 +175,8 @@ func (t *explainer) reclaimed() {
 	}
 	switch v := t.r.Verdict; {
 	case v == nil:
-	case v.Resolved && anyIsLeaving(t.r):
-		t.say("A pod was evicted shortly before, and no other had to be.")
 	case v.Resolved:
-		t.say("Reclaim was enough, so no pod was evicted.")
+		t.say("%s", resolutionOf(t.r).sentence)
 	default:
 		still := make([]string, len(v.Still))
 		for i, th := range v.Still {
@@ -186,11 +184,6 @@ func (t *explainer) reclaimed() {
 		}
 		t.say("Reclaim was not enough for %s.", strings.Join(slices.Compact(still), ", "))
 	}
-}
-
-// anyIsLeaving reports whether a pod was evicted so shortly before a pass that its space may have ended the shortage.
-func anyIsLeaving(r record.Record) bool {
-	return slices.ContainsFunc(r.State.Gone, func(gone engine.Departure) bool { return r.Leaving(gone.UID) })
 }
 
 // items lists a few things with the reasons.

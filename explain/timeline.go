@@ -140,11 +140,7 @@ func Events(r record.Record) (out []Event) {
 		out = append(out, Event{At: r.Input.Now, What: "reclaimed", Text: text, Deleted: s.Deleted(), FreedBytes: freedBytes(s)})
 	}
 	if r.Verdict != nil && r.Verdict.Resolved {
-		text := "no pod had to be evicted"
-		if anyIsLeaving(r) {
-			text = "no other pod had to be evicted"
-		}
-		add(r.Input.Now, "enough", text)
+		add(r.Input.Now, "enough", resolutionOf(r).event)
 	}
 	for _, gone := range r.Evicted {
 		e := Event{At: gone.At, What: "evicted", UID: gone.UID, Text: evictionText(r, gone)}

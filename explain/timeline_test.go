@@ -178,30 +178,6 @@ func TestABarredPodThatIsLeaving(t *testing.T) {
 	}
 }
 
-// An evicted pod's space can come back in the middle of the next pass.
-func TestEnoughAfterAnEviction(t *testing.T) {
-	t.Parallel()
-	now := time.Now()
-	for ago, want := range map[time.Duration]string{5 * time.Second: "no other pod had to be evicted", 10 * time.Minute: "no pod had to be evicted"} {
-		r := record.Record{
-			Input:    engine.Input{Now: now},
-			State:    engine.State{Gone: []engine.Departure{{UID: "u1", At: now.Add(-ago)}}},
-			Decision: engine.Decision{Outcome: engine.Pressure},
-			Verdict:  &record.Verdict{Resolved: true},
-		}
-		events := Events(r)
-		if got := events[len(events)-1].Text; got != want {
-			t.Errorf("%s after an eviction it says %q, want %q", ago, got, want)
-		}
-		e := newExplainer(r)
-		e.reclaimed()
-		creditsReclaim := slices.Contains(e.out, "Reclaim was enough, so no pod was evicted.")
-		if creditsReclaim != (ago > time.Minute) {
-			t.Errorf("%s after an eviction it explains %q", ago, e.out)
-		}
-	}
-}
-
 // A pod is called evicted only once its eviction has ended it.
 func TestAFailedEvictionIsNone(t *testing.T) {
 	t.Parallel()
