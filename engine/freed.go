@@ -66,6 +66,23 @@ func (c Config) awaitEnded(s State, in Input) State {
 	return s
 }
 
+// awaitingHeld begins the wait anew for the space that an evicted pod still holds. Only the kubelet deletes the last of a
+// pod, and one that is stalled has not begun to.
+func (s State) awaitingHeld(layout Layout, in Input, stats podStats) State {
+	s.Freed = slices.Clone(s.Freed)
+	for i, f := range s.Freed {
+		listed := slices.IndexFunc(in.Pods, func(p Pod) bool { return p.UID == f.Of })
+		if f.Of == "" || listed < 0 || stats[f.Of] == nil {
+			continue
+		}
+		holds := shareOf(&in.Pods[listed], stats[f.Of], f.Signal, layout).Evictable
+		if holds >= f.Bytes/2 {
+			s.Freed[i].At = in.Now
+		}
+	}
+	return s
+}
+
 // withoutEnded leaves out what awaitEnded awaits. Such a pod may have completed, and then its writable layers stay until
 // its containers are deleted.
 func (s State) withoutEnded() State {
@@ -80,7 +97,7 @@ func (s State) lastFreed() time.Time {
 	if len(s.Freed) == 0 {
 		return time.Time{}
 	}
-	return s.Freed[len(s.Freed)-1].At
+	return slices.MaxFunc(s.Freed, func(a, b Freed) int { return a.At.Compare(b.At) }).At
 }
 
 // pool is the bytes or the inodes of one filesystem.

@@ -71,6 +71,7 @@ func (c Config) remember(s State, seen Observations, in Input, stats podStats) S
 	s = s.migrated(layout)
 	if c.Options.AwaitFreed {
 		s = c.awaitEnded(s, in)
+		s = s.awaitingHeld(layout, in, stats)
 		s.Freed = c.pendingFrees(s, layout, seen, in.Now)
 	}
 	if c.Options.Forecast {

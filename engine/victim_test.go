@@ -341,6 +341,64 @@ func TestDataThatWasLeftBehindCountsUntilItIsDeleted(t *testing.T) {
 	}
 }
 
+// The host deletes old data, and then a pod leaves a little more than that in a hostPath, and completes.
+func TestAnEarlierDeletionDoesNotHideWhatIsLeftBehind(t *testing.T) {
+	t.Parallel()
+	const old, left, room, endsAt = 7 * gib, 8 * gib, 1900 * mib, 200
+	idle := actor{Pod: named("idle"), layer: file(gib, 10, forever)}
+	oldData, data := file(old, 0, 50), file(left, endsAt-2, forever)
+	n := newNode(t, "nodefs.available<10Gi")
+	n.Options, n.HoldFloor = Cleave(), 1
+	running := story{room: room, pods: []actor{idle, {Pod: named("job"), hostPath: data}}, host: oldData}
+	ended := story{room: room, pods: []actor{idle}, host: func(second int64) int64 { return oldData.at(second) + data.at(second) }}
+	var d Decision
+	for second := range int64(endsAt + 20) {
+		st := running
+		if second >= endsAt {
+			st = ended
+		}
+		n.State, d = n.Sync(n.State, st.input(n, second))
+	}
+	if causes := d.Disks[0].Causes; victim(d) != "none" || causes[0].Kind != EarlierGrower || causes[0].Grown != left {
+		t.Errorf("%s is evicted, and the causes are %+v", victim(d), causes)
+	}
+}
+
+// An evicted pod stays listed, as beside a stalled kubelet, and a smaller pod goes on writing.
+func TestSpaceThatAnEvictedPodStillHolds(t *testing.T) {
+	t.Parallel()
+	const evictedAt, had = 100, 8 * gib
+	for name, tc := range map[string]struct {
+		ended, host curve
+		want        string
+	}{
+		"its dead container has it": {ended: file(had, evictedAt, forever), want: "none"},
+		"others have taken it":      {host: file(had, evictedAt, forever), want: "small"},
+	} {
+		n := newNode(t, "nodefs.available<10Gi")
+		n.Options, n.HoldFloor = Cleave(), 1
+		st := story{room: 7 * gib, host: tc.host, pods: []actor{
+			{Pod: named("writer"), layer: file(had, evictedAt-10, evictedAt), ended: tc.ended},
+			{Pod: named("small"), layer: steadily(20*mib, evictedAt, forever)},
+		}}
+		got := "none"
+		for second := int64(0); second < evictedAt+120 && got == "none"; second++ {
+			var d Decision
+			n.State, d = n.Sync(n.State, st.input(n, second))
+			switch {
+			case second == evictedAt-1:
+				n.State = n.Evicted(*d.Victim, start.Add(evictedAt*time.Second))
+				n.State = n.FreeingOf(d.Victim.UID, NodeFSAvailable, had, d.Victim.Available, start.Add(evictedAt*time.Second))
+			case second >= evictedAt:
+				got = victim(d)
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s: %s is evicted next, want %s", name, got, tc.want)
+		}
+	}
+}
+
 // A budget protects data that stays, and does not protect against a hard threshold.
 func TestABudgetThatHasRefused(t *testing.T) {
 	t.Parallel()

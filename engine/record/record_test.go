@@ -193,7 +193,7 @@ func TestWhatIsRefused(t *testing.T) {
 		{"a later format", `{"Format":3,"Engine":1}` + "\n", "line 1: unknown format 3, this cleave reads 1 to 2", ErrFormat},
 		{"no format", `{"Engine":1}` + "\n", "no Format and Engine", ErrFormat},
 		{"an unknown key in format 1", `{"Format":1,"Engine":9,"Who":1}` + "\n", `unknown field "Who"`, nil},
-		{"an unknown key of a later engine", `{"Format":1,"Engine":99,"Later":true}` + "\n", `engine 99 wrote "Later", which engine 19 does not know`, nil},
+		{"an unknown key of a later engine", `{"Format":1,"Engine":99,"Later":true}` + "\n", `engine 99 wrote "Later", which engine 20 does not know`, nil},
 		{"another kind of value", strings.Replace(good, `"kubelet"`, `7`, 1), "not a record", nil},
 		{"no JSON", "disk full\n", "not a record", nil},
 		{"an amount without end", `{"Format":1,"Engine":1,"Decision":{"Victim":{"Limit":"1e-100000000"}}}` + "\n", `"1e-100000000" is not an amount`, nil},

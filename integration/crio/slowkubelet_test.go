@@ -47,7 +47,7 @@ func TestAReplacementThatTheKubeletStartsLate(t *testing.T) {
 }
 
 // The kubelet is frozen for longer than an eviction waits, so the evicted pod stays Running and keeps its writable layer.
-// The eviction counts all the same, and no other follows.
+// The eviction counts all the same, and no other follows, although another pod writes a little.
 func TestAnEvictionWhileTheKubeletIsFrozen(t *testing.T) {
 	if !long() {
 		t.Skip("takes minutes: `make test-crio` runs it")
@@ -59,13 +59,16 @@ func TestAnEvictionWhileTheKubeletIsFrozen(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	writer := script("writer", "while [ ! -e /go ]; do sleep 0.1; done; sleep 2; fallocate -l 1100M /f; sleep 100000")
-	for _, s := range []kube.PodSpec{innocent(), writer} {
+	small := script("small", "while [ ! -e /go ]; do sleep 0.1; done; while true; do dd if=/dev/zero bs=1M count=1 2>/dev/null >>/f; sleep 1; done")
+	for _, s := range []kube.PodSpec{innocent(), small, writer} {
 		_, err := c.plane.Run(ctx, s)
 		testnode.Must(t, err)
 	}
 	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
-	_, err := c.plane.Exec(ctx, "writer", "touch", "/go")
-	testnode.Must(t, err)
+	for _, name := range []string{"small", "writer"} {
+		_, err := c.plane.Exec(ctx, name, "touch", "/go")
+		testnode.Must(t, err)
+	}
 	resume := c.freezeKubelet(ctx, t)
 	defer resume()
 
@@ -84,13 +87,14 @@ func TestAnEvictionWhileTheKubeletIsFrozen(t *testing.T) {
 		return nil
 	}
 	wait.Eventually(ctx, t, "the eviction is over", oneEviction)
-	<-time.After(20 * time.Second) // the disk may still be short
+	<-time.After(45 * time.Second) // longer than freed space is awaited
 	testnode.Must(t, oneEviction())
 	testnode.Prints(ctx, t, c.node.Cleave, `evicted +default/writer`, "timeline")
 	c.stillRuns(ctx, t, "innocent")
+	c.stillRuns(ctx, t, "small")
 
 	resume()
 	// The kubelet may find the disk short, and put its own message into the pod's status.
-	_, err = c.plane.WaitPod(ctx, "writer", "be evicted", evicted)
+	_, err := c.plane.WaitPod(ctx, "writer", "be evicted", evicted)
 	testnode.Must(t, err)
 }
