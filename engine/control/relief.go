@@ -28,6 +28,8 @@ type Relief struct {
 	busy   bool
 	// busySince is when that pass observed the node; zero if none is in progress.
 	busySince time.Time
+	// aboutToEvict says that it ends with an eviction, unless deleting is enough or fails.
+	aboutToEvict bool
 	// paused and pullsStopping may be newer than facts.
 	paused, pullsStopping bool
 
@@ -41,6 +43,7 @@ type Relief struct {
 func (s State) Relief() Relief {
 	r := s.relief
 	r.busySince = s.pass.record.Input.Now
+	r.aboutToEvict = s.pass.reclaim.exhaustive && s.pass.reclaim.err == nil
 	r.busy = !r.busySince.IsZero() || s.collection.active
 	r.paused = s.paused || s.settings.DryRun
 	return r

@@ -182,7 +182,11 @@ func (w Wait) controllerHangs(now time.Time, r Relief) bool {
 // fillsDuringSlowPass reports whether the disk is about to be full, by what it has lost during the call, while the controller
 // is held up in a pass. The controller evicts nothing until that pass ends.
 func (w Wait) fillsDuringSlowPass(now time.Time, r Relief, call Call) bool {
-	isSlow := !r.busySince.IsZero() && now.Sub(r.busySince) >= noticeLimit
+	slowAfter := noticeLimit
+	if r.aboutToEvict {
+		slowAfter *= 2 // the kubelet would evict a pod of its own choice beside that one
+	}
+	isSlow := !r.busySince.IsZero() && now.Sub(r.busySince) >= slowAfter
 	waited := now.Sub(w.since)
 	if !isSlow || waited < time.Second {
 		return false

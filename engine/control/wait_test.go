@@ -230,17 +230,24 @@ func TestASlowReclaimDoesNotKeepTheKubeletUntilTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		perSecond int64
-		want      Answer
-		seconds   int
+		// victimIsKnown says that the shortage is old enough for the pass to end with an eviction.
+		victimIsKnown bool
+		want          Answer
+		seconds       int
 	}{
-		"the disk is full in 18 s": {gib / 2, Unable, 8},
-		"in 9 s":                   {gib, Unable, 3},
-		"in 90 s":                  {gib / 10, TimedOut, 15},
-		"it has stopped filling":   {0, TimedOut, 15},
+		"the disk is full in 18 s":         {gib / 2, false, Unable, 8},
+		"in 9 s":                           {gib, false, Unable, 3},
+		"in 9 s, and a pod is about to go": {gib, true, Unable, 6},
+		"in 90 s":                          {gib / 10, false, TimedOut, 15},
+		"it has stopped filling":           {0, false, TimedOut, 15},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			k := afterFallocate(t, world{})
+			k := afterFallocate(t, world{}).throughCleave()
+			if tc.victimIsKnown {
+				k.run(6 * time.Second)
+			}
+			k.calling = true
 			k.now = k.now.Add(time.Second)
 			k.state, _ = Step(k.state, k.now, Polled{k.summary().Observe()})
 			k.state, _ = Step(k.state, k.now, k.observe()) // its plan is never answered
