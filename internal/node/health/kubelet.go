@@ -24,7 +24,7 @@ const startingFor = 10 * time.Second
 func (k *check) checkKubelet(ctx context.Context) {
 	if k.kubelet != nil {
 		if stat, err := process.Read(k.kubelet.PID, procfs.Proc.Stat); err == nil && stat.State == "T" {
-			k.found.Kubelet = detect.Service{Unit: kubeletUnit, Down: "is stopped by a signal"}
+			k.found.Kubelet = detect.Service{Unit: kubeletUnit, Down: "is stopped by a signal", StoppedPID: k.kubelet.PID}
 			return
 		}
 		if time.Since(k.kubelet.Started) > startingFor {

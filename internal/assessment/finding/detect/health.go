@@ -102,6 +102,8 @@ type Service struct {
 	Down string `json:"down,omitempty"`
 	// Error is its newest error, while it is down.
 	Error string `json:"error,omitempty"`
+	// StoppedPID is its process, if a signal has stopped that.
+	StoppedPID int `json:"stoppedPID,omitempty"`
 }
 
 // Runtime is the container runtime.

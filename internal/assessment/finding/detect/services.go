@@ -1,6 +1,8 @@
 package detect
 
 import (
+	"strconv"
+
 	"github.com/cleave-cri/cleave/internal/assessment/finding"
 	"github.com/cleave-cri/cleave/internal/lib/shell"
 	"github.com/cleave-cri/cleave/internal/lib/termtext"
@@ -50,6 +52,9 @@ func kubeletDown(facts Facts) []finding.Finding {
 
 // restartSteps have no restart while a disk is short: containerd then loses its containers, and the kubelet rejects its pods.
 func (f Facts) restartSteps(s Service) []finding.Step {
+	if s.StoppedPID != 0 {
+		return []finding.Step{{Command: "kill -CONT " + strconv.Itoa(s.StoppedPID), Risk: finding.Safe, Text: "no pod is deleted before the kubelet goes on; on a short disk it may then evict some"}}
+	}
 	if s.Unit == "" {
 		return nil
 	}
