@@ -54,11 +54,13 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 	then, now := h[0], h.now()
 	g := Grower{Kind: kind, UID: uid, Since: then.At}
 	unattributed := now.Unattributed - then.Unattributed
+	// What pods have left behind may be deleted since, which shows only in all unattributed usage.
+	leftBehind := min(now.LeftBehind-then.LeftBehind, max(unattributed, 0))
 	switch kind {
 	case EarlierGrower:
-		g.Grown = h.leftBehind()
+		g.Grown = leftBehind
 	case HostGrower:
-		g.Grown = unattributed - h.leftBehind()
+		g.Grown = unattributed - leftBehind
 	case RuntimeGrower:
 		g.Grown = h.lost() - unattributed - (now.AllPods.total() - then.AllPods.total())
 	case PodGrower:
@@ -72,16 +74,6 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 		g.Lasting = 2*lasting > g.Grown
 	}
 	return g
-}
-
-// leftBehind is what pods have left behind during h, and may still be there. A deletion shows only in all unattributed
-// usage. So each sample is tried as the start: what was deleted before the data was left is other data.
-func (h History) leftBehind() (most int64) {
-	now := h.now()
-	for _, u := range h {
-		most = max(most, min(now.LeftBehind-u.LeftBehind, now.Unattributed-u.Unattributed))
-	}
-	return most
 }
 
 // leaders are the owners that have grown by more than least, and at least half as much as any other; the largest first.

@@ -341,25 +341,26 @@ func TestDataThatWasLeftBehindCountsUntilItIsDeleted(t *testing.T) {
 	}
 }
 
-// The host deletes old data, and then a pod leaves a little more than that in a hostPath, and completes.
-func TestAnEarlierDeletionDoesNotHideWhatIsLeftBehind(t *testing.T) {
+// A backup is rotated: the host deletes the old one, and a pod writes the new one to a hostPath. That is no growth, and does
+// not hide the pod that grows afterwards.
+func TestDataThatReplacesOldDataIsNoGrowth(t *testing.T) {
 	t.Parallel()
-	const old, left, room, endsAt = 7 * gib, 8 * gib, 1900 * mib, 200
-	idle := actor{Pod: named("idle"), layer: file(gib, 10, forever)}
-	oldData, data := file(old, 0, 50), file(left, endsAt-2, forever)
+	const backup, room, endsAt = 7 * gib, 4 * gib, 100
+	app := actor{Pod: named("app"), layer: file(3*gib, 150, forever)}
+	oldBackup, newBackup, last := file(backup, 0, 50), file(backup, endsAt-10, forever), file(1200*mib, 200, forever)
 	n := newNode(t, "nodefs.available<10Gi")
 	n.Options, n.HoldFloor = Cleave(), 1
-	running := story{room: room, pods: []actor{idle, {Pod: named("job"), hostPath: data}}, host: oldData}
-	ended := story{room: room, pods: []actor{idle}, host: func(second int64) int64 { return oldData.at(second) + data.at(second) }}
+	running := story{room: room, pods: []actor{app, {Pod: named("job"), hostPath: newBackup}}, host: oldBackup}
+	ended := story{room: room, pods: []actor{app}, host: oldBackup.and(newBackup).and(last)}
 	var d Decision
-	for second := range int64(endsAt + 20) {
+	for second := range int64(220) {
 		st := running
 		if second >= endsAt {
 			st = ended
 		}
 		n.State, d = n.Sync(n.State, st.input(n, second))
 	}
-	if causes := d.Disks[0].Causes; victim(d) != "none" || causes[0].Kind != EarlierGrower || causes[0].Grown != left {
+	if causes := d.Disks[0].Causes; victim(d) != "app" || causes[0].UID != app.UID {
 		t.Errorf("%s is evicted, and the causes are %+v", victim(d), causes)
 	}
 }

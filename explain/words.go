@@ -190,9 +190,9 @@ func NoVictim(d engine.Decision) string {
 		return "most of the growth belongs to no pod"
 	case policy.Releasing:
 		if d.AwaitedBytes == 0 {
-			return "the filesystem is still releasing what was deleted"
+			return "the space of deleted files or of an evicted pod has yet to come back"
 		}
-		return fmt.Sprintf("the filesystem is still releasing %s", amount(d.Threshold.Signal, d.AwaitedBytes))
+		return fmt.Sprintf("%s of deleted files or of an evicted pod has yet to come back", amount(d.Threshold.Signal, d.AwaitedBytes))
 	case policy.NoCause:
 		return "none of the running pods is known to have caused the shortage"
 	case "Priority":
