@@ -40,7 +40,7 @@ func staysShort(r record.Record) bool {
 	return ok && t.Met(o)
 }
 
-// podHasJustEnded reports whether a pod's space may have come back during the pass, whoever has ended the pod.
+// podHasJustEnded reports whether a pod's space may have come back during the pass, whether cleave or the kubelet has evicted it.
 func podHasJustEnded(r record.Record) bool {
 	isLeaving := func(gone engine.Departure) bool { return r.Leaving(gone.UID) }
 	isOfPod := func(f engine.Freed) bool { return f.Of != "" }

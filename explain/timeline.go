@@ -293,13 +293,25 @@ func departureText(r record.Record) (what, text string) {
 	if gone.Error != "" {
 		return "stays", "still running " + after + ": " + gone.Error
 	}
-	if gone.ActualBytes != nil && engine.Signal(gone.Cause).Resource() != engine.Inodes {
-		after += fmt.Sprintf("; %s freed", size(*gone.ActualBytes))
-	}
-	if gone.ExpectedBytes != nil {
-		after += fmt.Sprintf(", %s expected", size(*gone.ExpectedBytes))
+	if had := sizesOf(gone); len(had) > 0 {
+		after += "; it had " + strings.Join(had, ", ")
 	}
 	return "gone", "ended " + after
+}
+
+// sizesOf says what an evicted pod had on the short disk. That is not what was freed: the kubelet deletes a pod's files
+// after the pod has ended, and may fail to.
+func sizesOf(gone *record.Departure) (had []string) {
+	if engine.Signal(gone.Cause).Resource() == engine.Inodes {
+		return nil
+	}
+	if gone.ExpectedBytes != nil {
+		had = append(had, size(*gone.ExpectedBytes)+" when it was chosen")
+	}
+	if gone.ActualBytes != nil {
+		had = append(had, size(*gone.ActualBytes)+" at its end")
+	}
+	return had
 }
 
 // leastTogether is from how many foreseen shortages in a row they are one line.

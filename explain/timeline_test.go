@@ -225,8 +225,8 @@ func TestDepartures(t *testing.T) {
 		what, text       string
 		sentence         string
 	}{
-		{"gone", bytes(3 << 30), bytes(1 << 30), "", "gone", "ended 1.5s after its eviction; 1.0Gi freed, 3.0Gi expected", "shop/web, evicted for nodefs.available, ended 1.5s after"},
-		{"others wrote more", bytes(3 << 30), bytes(-5), "", "gone", "ended 1.5s after its eviction; 0 freed, 3.0Gi expected", "ended"},
+		{"gone", bytes(1 << 30), bytes(3 << 30), "", "gone", "ended 1.5s after its eviction; it had 1.0Gi when it was chosen, 3.0Gi at its end", "shop/web, evicted for nodefs.available, ended 1.5s after"},
+		{"its containers stay", bytes(3 << 30), nil, "", "gone", "ended 1.5s after its eviction; it had 3.0Gi when it was chosen", "ended"},
 		{"not measured", nil, nil, "", "gone", "ended 1.5s after its eviction", "ended"},
 		{"stays", bytes(3 << 30), nil, "the API server is away", "stays", "still running 1.5s after its eviction: the API server is away", "shop/web, evicted for nodefs.available, still running 1.5s after"},
 	} {
@@ -347,7 +347,7 @@ func TestNoBytesForAShortageOfInodes(t *testing.T) {
 		gone := Events(record.Record{Departure: &record.Departure{Cause: engine.Cause(signal), ActualBytes: new(int64)}})
 		var got strings.Builder
 		err := Timeline{Events: slices.Concat(pass, gone, slices.Repeat(pass, leastTogether))}.WriteText(&got, time.Time{})
-		if err != nil || strings.Count(got.String(), "freed") != want {
+		if err != nil || strings.Count(got.String(), "freed")+strings.Count(got.String(), "it had") != want {
 			t.Errorf("%s: %v; want %d figures of bytes in:\n%s", signal, err, want, &got)
 		}
 	}

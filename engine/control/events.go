@@ -55,7 +55,7 @@ type Deleted struct {
 // EvictionEnded says that an evicted pod is gone, or with Err that it stays.
 type EvictionEnded struct {
 	UID string
-	// GainedBytes is what its removal has freed, nil if that is not known.
+	// GainedBytes is what it had when it ended, nil if that is not known. [SpaceFreed] says that the space is back.
 	GainedBytes *int64
 	Err         error
 }
