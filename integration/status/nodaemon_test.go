@@ -170,15 +170,15 @@ func TestWithoutDaemon(t *testing.T) {
 	want := n.classesAlone(t)
 
 	for _, c := range []struct {
-		name, cause string
-		stop        func() error
+		name, cause, step string
+		stop              func() error
 	}{
-		{"hung", "is frozen", func() error { return syscall.Kill(n.Runtime.PID(), syscall.SIGSTOP) }},
-		{"killed", "containerd is not running", n.Runtime.Kill},
+		{"hung", "is frozen", fmt.Sprintf(`\nFIX +kill -CONT %d `, n.Runtime.PID()), func() error { return syscall.Kill(n.Runtime.PID(), syscall.SIGSTOP) }},
+		{"killed", "containerd is not running", `\nFIX +[^k ]`, n.Runtime.Kill},
 	} {
 		t.Log("containerd is", c.name)
 		testnode.Must(t, c.stop())
-		n.saysAlone(t, "status", works, thumbs, unowned, `\n\n! [^\n]*`+c.cause+`[^\n]*Pods and layers are as its files have them[^\n]*\n$`)
+		n.saysAlone(t, "status", works, thumbs, unowned, c.step, `\n\n! [^\n]*`+c.cause+`[^\n]*Pods and layers are as its files have them[^\n]*\n$`)
 		if diff := cmp.Diff(want, n.classesAlone(t)); diff != "" {
 			t.Errorf("containerd is %s; inodes by kind of data (-before +now):\n%s", c.name, diff)
 		}

@@ -11,3 +11,9 @@ func Read[T any](pid int, file func(procfs.Proc) (T, error)) (content T, _ error
 	}
 	return file(p)
 }
+
+// IsStopped reports whether a signal has stopped the process, so that SIGCONT lets it go on.
+func IsStopped(pid int) bool {
+	stat, err := Read(pid, procfs.Proc.Stat)
+	return err == nil && stat.State == "T"
+}

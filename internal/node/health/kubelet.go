@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/procfs"
-
 	"github.com/cleave-cri/cleave/internal/assessment/finding/detect"
 	"github.com/cleave-cri/cleave/internal/lib/process"
 )
@@ -23,7 +21,7 @@ const startingFor = 10 * time.Second
 // checkKubelet finds a kubelet that is stopped by a signal, and one that has had pods and is not running or keeps ending.
 func (k *check) checkKubelet(ctx context.Context) {
 	if k.kubelet != nil {
-		if stat, err := process.Read(k.kubelet.PID, procfs.Proc.Stat); err == nil && stat.State == "T" {
+		if process.IsStopped(k.kubelet.PID) {
 			k.found.Kubelet = detect.Service{Unit: kubeletUnit, Down: "is stopped by a signal", StoppedPID: k.kubelet.PID}
 			return
 		}

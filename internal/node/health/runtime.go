@@ -76,6 +76,9 @@ func (k *check) askRuntime(ctx context.Context) {
 		k.runtime.root = filepath.Dir(files)
 	}
 	found.Root = k.runtime.root
+	if err != nil && process.IsStopped(pid) {
+		found.StoppedPID = pid
+	}
 
 	switch {
 	case err == nil:

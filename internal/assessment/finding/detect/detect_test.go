@@ -108,6 +108,8 @@ func TestAll(t *testing.T) {
 		{"containerd is not restarted on a full disk", []change{available(0), runtimeDown}, []string{"runtime-down critical", "short error"}, "once the disk has room"},
 		{"a stopped kubelet is continued, also on a full disk", []change{available(0), kubeletDown, func(f *detect.Facts) { f.Health.Kubelet.StoppedPID = 42 }},
 			[]string{"kubelet-down critical", "short error"}, "kill -CONT 42"},
+		{"so is a stopped containerd", []change{available(0), runtimeDown, func(f *detect.Facts) { f.Health.Runtime.StoppedPID = 43 }},
+			[]string{"runtime-down critical", "short error"}, "kill -CONT 43"},
 		{"containerd is down", []change{runtimeDown, kubeletDown}, []string{"runtime-down critical"}, "systemctl restart containerd"},
 		{"a machine without a runtime", []change{runtimeDown, func(f *detect.Facts) { f.NoRuntime = true }}, nil, ""},
 		{"the kubelet is down", []change{kubeletDown}, []string{"kubelet-down critical"}, "systemctl restart kubelet"},

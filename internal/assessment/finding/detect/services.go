@@ -53,7 +53,8 @@ func kubeletDown(facts Facts) []finding.Finding {
 // restartSteps have no restart while a disk is short: containerd then loses its containers, and the kubelet rejects its pods.
 func (f Facts) restartSteps(s Service) []finding.Step {
 	if s.StoppedPID != 0 {
-		return []finding.Step{{Command: "kill -CONT " + strconv.Itoa(s.StoppedPID), Risk: finding.Safe, Text: "no pod is deleted before the kubelet goes on; on a short disk it may then evict some"}}
+		const why = "no pod starts or is deleted until it goes on; on a short disk the kubelet may then evict some"
+		return []finding.Step{{Command: "kill -CONT " + strconv.Itoa(s.StoppedPID), Risk: finding.Safe, Text: why}}
 	}
 	if s.Unit == "" {
 		return nil
