@@ -2,7 +2,6 @@ package guest
 
 import (
 	"testing"
-	"time"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
@@ -19,11 +18,9 @@ func installAndReboot(t *testing.T, run *cleanup.Run, system guest.System) {
 	o.Configure = func(c *config.Config) { *c = config.Default() }
 	guestnode.AddPodNetwork(&o, testnode.CNIPlugins(t))
 	check(t, guestnode.ConfigureKubelet(&o, map[string]any{"containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock"}))
-	equip(t, &o)
-	o.Command += "\n" + guestnode.StartAtBoot + runInside("TestImagesBeforeReboot")
-	options, err := guestnode.Prepare(t.Context(), t.TempDir(), o)
-	check(t, err)
-	options.System, options.Limit, options.OwnClock = system, time.Hour, true
+	o.Command += "\n" + guestnode.StartAtBoot
+	options := prepare(t, system, "TestImagesBeforeReboot", o)
+	options.OwnClock = true
 	options.KeepDisks, options.KeepRoot = run.Dir(), true
 	runGuest(t, run, options, "TestImagesBeforeReboot")
 
