@@ -286,10 +286,37 @@ func (n unifiedNode) testChartPod(t *testing.T) {
 			t.Log(run(t, "sh", "-c", "tail -n 40 /var/log/pods/default_cleave_*/*/*.log | cut -c1-500"))
 		}
 		deletePod(t, p.Name)
-		run(t, "crictl", "rmi", p.Spec.Containers[0].Image) // or deleting it would end the next shortage
+		deleteChartImage(t, p)
 	}()
 	n.start(t, p)
 	n.watchesAndEvicts(t, "filler-userns", false, in(t, "cleave", "cleave", "/cleave")...)
+}
+
+// deleteChartImage deletes the image of a pod that has ended, and waits until its layer is gone. Otherwise the layer's
+// space would come back during the next shortage, and end it.
+func deleteChartImage(t *testing.T, ended *corev1.Pod) {
+	t.Helper()
+	const programInLayer = "/var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*/fs/cleave"
+	layerIsGone := func() error {
+		found, err := filepath.Glob(programInLayer)
+		if len(found) > 0 {
+			return fmt.Errorf("%v is still there", found)
+		}
+		return err
+	}
+	if layerIsGone() == nil {
+		t.Errorf("want the image's layer at %s before it is deleted", programInLayer)
+	}
+	run(t, "crictl", "rmi", ended.Spec.Containers[0].Image)
+	// A dead container holds the layer until it is removed. The kubelet may be doing that, too.
+	soon(t, "the image's layer is gone", func() error {
+		ids := strings.Fields(run(t, "crictl", "ps", "--all", "--quiet", "--label", "io.kubernetes.pod.name="+ended.Name))
+		if len(ids) == 0 {
+			return layerIsGone()
+		}
+		said, err := exec.CommandContext(t.Context(), "crictl", append([]string{"rm"}, ids...)...).CombinedOutput()
+		return errors.Join(fmt.Errorf("the pod had a container: %s", said), err)
+	})
 }
 
 func startService(t *testing.T, settings string) {
