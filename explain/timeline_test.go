@@ -226,6 +226,7 @@ func TestDepartures(t *testing.T) {
 		sentence         string
 	}{
 		{"gone", bytes(1 << 30), bytes(3 << 30), "", "gone", "ended 1.5s after its eviction; it had 1.0Gi when it was chosen, 3.0Gi at its end", "shop/web, evicted for nodefs.available, ended 1.5s after"},
+		{"a figure below zero, as older records have", bytes(3 << 30), bytes(-5), "", "gone", "ended 1.5s after its eviction; it had 3.0Gi when it was chosen, 0 at its end", "ended"},
 		{"its containers stay", bytes(3 << 30), nil, "", "gone", "ended 1.5s after its eviction; it had 3.0Gi when it was chosen", "ended"},
 		{"not measured", nil, nil, "", "gone", "ended 1.5s after its eviction", "ended"},
 		{"stays", bytes(3 << 30), nil, "the API server is away", "stays", "still running 1.5s after its eviction: the API server is away", "shop/web, evicted for nodefs.available, still running 1.5s after"},

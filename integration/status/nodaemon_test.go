@@ -174,7 +174,7 @@ func TestWithoutDaemon(t *testing.T) {
 		stop              func() error
 	}{
 		{"hung", "is frozen", fmt.Sprintf(`\nFIX +kill -CONT %d `, n.Runtime.PID()), func() error { return syscall.Kill(n.Runtime.PID(), syscall.SIGSTOP) }},
-		{"killed", "containerd is not running", `\nFIX +[^k ]`, n.Runtime.Kill},
+		{"killed", "containerd is not running", `\nFIX +cleave prune --yes `, n.Runtime.Kill},
 	} {
 		t.Log("containerd is", c.name)
 		testnode.Must(t, c.stop())
