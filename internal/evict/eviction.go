@@ -156,7 +156,7 @@ func (p *PodEvictor) Await(ctx context.Context, e engine.Eviction, hard bool) (g
 	return p.ended(e, outcome, err)
 }
 
-// bytesBack reports the space that a pod's eviction frees on the filesystem that it is evicted for.
+// bytesBack reports what an evicted pod had, at its end, on the filesystem that it is evicted for.
 func (p *PodEvictor) bytesBack(e engine.Eviction) evict.Bytes {
 	b := &bytesBack{runtime: p.runtime.containers.Runtime, held: func() (uint64, bool) { return p.node.HeldOn(engine.Signal(e.Cause), e.UID) }}
 	b.look()
