@@ -90,8 +90,7 @@ func (n *movingNode) down() {
 }
 
 func (n *movingNode) attach() error {
-	_, err := n.disks.Attach(bounded(n.t))
-	return err
+	return n.disks.Attach(bounded(n.t))
 }
 
 func (n *movingNode) up() {

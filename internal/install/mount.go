@@ -32,8 +32,8 @@ const (
 
 // MountDisks is [disks.Node.Attach] under systemd.
 func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
-	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: stopSnapshotter, OtherRoot: otherRoot}
-	recovered, err := d.Attach(ctx)
+	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: stopSnapshotter, OtherRoot: otherRoot, StartDependents: startDependents}
+	err := d.Attach(ctx)
 	forContainerd := serviceOf(os.Getpid()) == containerdUnit
 	if errors.Is(err, disks.ErrNotMounted) && forContainerd {
 		startMounts(ctx, d)
@@ -45,9 +45,6 @@ func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
 	failed := freeLater(ctx, d)
 	if forContainerd {
 		failed = errors.Join(failed, followMounts(ctx, d), holdDisk(ctx, d), releaseAddresses(ctx, d))
-	}
-	if recovered {
-		failed = errors.Join(failed, startDependents(ctx))
 	}
 	if failed != nil {
 		fmt.Fprintln(out, failed)

@@ -26,8 +26,8 @@ func (n Node) problemPath() string { return cmp.Or(n.Problem, problemFile) }
 
 // Attach brings the disks into the wanted layout, before containerd or the split snapshotter starts. It completes a move,
 // renews what was lost, and mounts the folders. While containerd runs it does nothing. After an error containerd must not
-// start. recovered says that the attempt before this one had failed.
-func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
+// start.
+func (n Node) Attach(ctx context.Context) error {
 	err := n.locked(ctx, func(s *state) error {
 		l := cmp.Or(s.Leaving, s.Current, s.Wanted)
 		if l == nil {
@@ -42,11 +42,33 @@ func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
 		}
 		return err
 	})
-	path := n.problemPath()
 	if err != nil {
-		return false, errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), atomicwriter.WriteFile(path, []byte(err.Error()), 0o644))
+		path := n.problemPath()
+		return errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), atomicwriter.WriteFile(path, []byte(err.Error()), 0o644))
 	}
-	return os.Remove(path) == nil, nil
+	if err := n.endFailure(ctx); err != nil { // no reason to keep containerd from starting
+		fmt.Fprintf(n.Out, "the disks are back, but starting what needs them failed: %v. It is tried again when containerd starts\n", err)
+	}
+	return nil
+}
+
+// endFailure ends the failure of an earlier [Node.Attach], if there was one. The problem's file is emptied first, and deleted
+// last: systemd ends this process whenever containerd restarts, and the next one then has to finish the work.
+func (n Node) endFailure(ctx context.Context) error {
+	path := n.problemPath()
+	err := os.Truncate(path, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if n.StartDependents != nil {
+		if err := n.StartDependents(ctx); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(path) // a process beside this one may have been first
 }
 
 // forget is the command that deletes the databases, after which the layout is renewed like an empty disk.

@@ -31,6 +31,9 @@ type Node struct {
 	PurgeSnapshotter func(_ context.Context, _ Layout, dry bool) ([]string, error)
 	// OtherRoot returns the root that containerd is configured with, if that is known and is not the given one. It may be nil.
 	OtherRoot func(_ context.Context, root string) string
+	// StartDependents starts what systemd has given up on while [Node.Attach] failed. After such a failure, each Attach that
+	// succeeds calls it, until it has succeeded once. It may be nil.
+	StartDependents func(context.Context) error
 	// Problem is the file that says why the last [Node.Attach] has failed. It has to be gone after a boot. Empty means [problemFile].
 	Problem string
 }
