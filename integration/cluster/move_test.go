@@ -204,6 +204,9 @@ func (n lifeNode) killInstalls(used, unused string) {
 		if diff := cmp.Diff(programs, n.out("exec 2>&1; set +e; "+listPrograms)); diff != "" {
 			n.t.Errorf("the node's own programs have changed (-before +after):\n%s", diff)
 		}
+		if strings.Contains(out, "could not check") {
+			n.t.Fatal("the install goes on without a look at the kubelet's thresholds")
+		}
 		if strings.Contains(out, "failed") || kills > 60 {
 			n.t.Fatal("the install does not go on")
 		}

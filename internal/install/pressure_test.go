@@ -3,7 +3,9 @@ package install
 import (
 	"testing"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/evict/admission"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
 func TestWhichShortageACopyWaitsFor(t *testing.T) {
@@ -22,6 +24,30 @@ func TestWhichShortageACopyWaitsFor(t *testing.T) {
 		short := Copies{Rollback: tc.rollback}.preventedBy(admission.Pressure{{Available: tc.available, Cost: cost, Missing: tc.missing}})
 		if waits := len(short) > 0; waits != tc.waits {
 			t.Errorf("%s: it waits: %t", name, waits)
+		}
+	}
+}
+
+func TestPendingRoots(t *testing.T) {
+	t.Parallel()
+	const split = "version: 1\nmode: crio\nsnapshotter: {imageRoot: /mnt/new, containerRoot: /var/lib/layers}\n"
+	plain, moved := config.Default(), config.Default()
+	moved.Snapshotter.ImageRoot, moved.Snapshotter.ContainerRoot = "/mnt/old", "/var/lib/layers"
+	for name, tc := range map[string]struct {
+		cfg        config.Config
+		path, text string
+		wantRoot   string
+		wantMode   config.Mode
+	}{
+		"a move":                {plain, config.DefaultPath, split, "/mnt/new", config.ModeCRIO},
+		"an install, no move":   {plain, config.DefaultPath, "version: 1\nmode: observe\n", "", plain.Mode},
+		"another file":          {plain, "/etc/other.yaml", split, "", plain.Mode},
+		"a node that has roots": {moved, config.DefaultPath, split, "/mnt/old", moved.Mode},
+	} {
+		steps := []transaction.Step{{}, {Edit: &transaction.Edit{Path: tc.path, After: new([]byte(tc.text))}}}
+		got := withPendingRoots(tc.cfg, steps)
+		if got.Snapshotter.ImageRoot != tc.wantRoot || got.Mode != tc.wantMode {
+			t.Errorf("%s: images in %q and mode %s, want %q and %s", name, got.Snapshotter.ImageRoot, got.Mode, tc.wantRoot, tc.wantMode)
 		}
 	}
 }

@@ -62,11 +62,34 @@ func (i *Installer) checkRemaining(ctx context.Context, revert bool) error {
 	if err != nil || t == nil {
 		return err
 	}
-	notes, err := i.CheckSteps(ctx, t.Remaining(revert))
+	steps := t.Remaining(revert)
+	checker := *i
+	checker.cfg = withPendingRoots(i.cfg, steps)
+	notes, err := checker.CheckSteps(ctx, steps)
 	for _, note := range notes {
 		in.Tell("Note: " + note + ".")
 	}
 	return errors.Join(err, t.Close())
+}
+
+// withPendingRoots gives a configuration without roots the ones that steps are going to write, and their mode. A move that was
+// interrupted early has not written them yet, and they say which disk the next kubelet watches.
+func withPendingRoots(cfg config.Config, steps []transaction.Step) config.Config {
+	if cfg.Snapshotter.Enabled() {
+		return cfg
+	}
+	for _, s := range steps {
+		writesConfig := s.Edit != nil && s.Edit.Path == config.DefaultPath && s.Edit.After != nil
+		if !writesConfig {
+			continue
+		}
+		pending, err := config.Parse(s.Edit.Path, *s.Edit.After)
+		if err == nil && pending.Snapshotter.Enabled() {
+			cfg.Snapshotter = pending.Snapshotter
+			return withMode(cfg, pending.Mode)
+		}
+	}
+	return cfg
 }
 
 func effectOf(steps []transaction.Step) (e effect) {
