@@ -40,6 +40,7 @@ func TestMove(t *testing.T) {
 	})
 	each("doctor", installForms(), func(t *testing.T, f form) { b.boot(t, "doctor-"+f.name, f, nodeSpec{}).staysHealthy(used) })
 	each("killed", two, func(t *testing.T, f form) { b.boot(t, "killed-"+f.name, f, nodeSpec{}).killInstalls(used, unused) })
+	each("resumed", two, func(t *testing.T, f form) { b.boot(t, "resumed-"+f.name, f, nodeSpec{}).resumeInOneGo(used) })
 	each("released", []form{imagesApart, layersApart}, func(t *testing.T, f form) {
 		b.boot(t, "released-"+f.name, f, nodeSpec{}).moveReleased(used)
 	})
@@ -222,6 +223,24 @@ func (n lifeNode) killInstalls(used, unused string) {
 	}
 	must(n.t, n.Reboot(n.t.Context()))
 	works("after a boot")
+	n.sh("test $(stat -c %d /var/lib/containerd/io.containerd.content.v1.content) = $(stat -c %d /disks/a)")
+}
+
+// resumeInOneGo kills an install before it has written the configuration. One process then has to do all the rest.
+func (n lifeNode) resumeInOneGo(ref string) {
+	must(n.t, n.Join(n.t.Context()))
+	n.start("old", ref, idle)
+	n.sh(`mkfifo /run/steps; cleave install ` + n.flags + ` --yes >/run/steps 2>&1 & pid=$!; exec 3</run/steps
+		while read -r line <&3 && [ "$line" != "Running these steps:" ]; do :; done
+		read -r line <&3; kill -9 $pid; wait $pid || true; test ! -e /etc/cleave/config.yaml`)
+	if out := n.out("cleave install --yes --resume 2>&1"); strings.Contains(out, "could not check") {
+		n.t.Errorf("the install goes on without a look at the kubelet's thresholds:\n%s", out)
+	}
+	n.has("new", ref)
+	n.says("cleave status | head -1", "^No disk is short")
+	if harm := n.harmed("old"); len(harm) > 0 {
+		n.t.Errorf("the running pod is %v", harm)
+	}
 	n.sh("test $(stat -c %d /var/lib/containerd/io.containerd.content.v1.content) = $(stat -c %d /disks/a)")
 }
 
