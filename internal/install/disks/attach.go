@@ -68,7 +68,11 @@ func (n Node) endFailure(ctx context.Context) error {
 			return err
 		}
 	}
-	return os.RemoveAll(path) // a process beside this one may have been first
+	err = os.Remove(path)
+	if errors.Is(err, os.ErrNotExist) { // a process beside this one was first
+		return nil
+	}
+	return err
 }
 
 // forget is the command that deletes the databases, after which the layout is renewed like an empty disk.
