@@ -110,7 +110,7 @@ func installCommand() *cobra.Command {
 		case firstBoot:
 			return in.FirstBoot(cmd.Context())
 		case resume:
-			return sayDone(cmd, in.Resume(cmd.Context()))
+			return sayDone(cmd, in.Resume(cmd.Context(), s.path))
 		case revert:
 			return sayDone(cmd, in.Revert(cmd.Context()))
 		}

@@ -121,9 +121,17 @@ func (i *Installer) Run(ctx context.Context, p install.Plan) error {
 	return in.Run(ctx, p)
 }
 
-// Resume finishes an interrupted run.
-func (i *Installer) Resume(ctx context.Context) error {
-	if err := i.checkRemaining(ctx, false); err != nil {
+// Resume finishes an interrupted run, with the configuration that the run has planned for the file at configPath.
+//
+// It has no [secondLook]: the interrupted run may have restarted the kubelet, so a rollback could not leave that restart out.
+func (i *Installer) Resume(ctx context.Context, configPath string) error {
+	steps, err := i.remaining(false)
+	if err != nil {
+		return err
+	}
+	planned := withPendingRoots(i.cfg, configPath, steps)
+	i.cfg, i.node.cfg = planned, planned
+	if err := i.checkAndNote(ctx, steps); err != nil {
 		return err
 	}
 	if !i.installer().Installing() {

@@ -31,6 +31,7 @@ func TestWhichShortageACopyWaitsFor(t *testing.T) {
 func TestPendingRoots(t *testing.T) {
 	t.Parallel()
 	const split = "version: 1\nmode: crio\nsnapshotter: {imageRoot: /mnt/new, containerRoot: /var/lib/layers}\n"
+	const own = "/srv/cleave.yaml"
 	plain, moved := config.Default(), config.Default()
 	moved.Snapshotter.ImageRoot, moved.Snapshotter.ContainerRoot = "/mnt/old", "/var/lib/layers"
 	for name, tc := range map[string]struct {
@@ -39,13 +40,13 @@ func TestPendingRoots(t *testing.T) {
 		wantRoot   string
 		wantMode   config.Mode
 	}{
-		"a move":                {plain, config.DefaultPath, split, "/mnt/new", config.ModeCRIO},
-		"an install, no move":   {plain, config.DefaultPath, "version: 1\nmode: observe\n", "", plain.Mode},
-		"another file":          {plain, "/etc/other.yaml", split, "", plain.Mode},
-		"a node that has roots": {moved, config.DefaultPath, split, "/mnt/old", moved.Mode},
+		"a move":                {plain, own, split, "/mnt/new", config.ModeCRIO},
+		"an install, no move":   {plain, own, "version: 1\nmode: observe\n", "", plain.Mode},
+		"another file":          {plain, config.DefaultPath, split, "", plain.Mode},
+		"a node that has roots": {moved, own, split, "/mnt/old", moved.Mode},
 	} {
 		steps := []transaction.Step{{}, {Edit: &transaction.Edit{Path: tc.path, After: new([]byte(tc.text))}}}
-		got := withPendingRoots(tc.cfg, steps)
+		got := withPendingRoots(tc.cfg, own, steps)
 		if got.Snapshotter.ImageRoot != tc.wantRoot || got.Mode != tc.wantMode {
 			t.Errorf("%s: images in %q and mode %s, want %q and %s", name, got.Snapshotter.ImageRoot, got.Mode, tc.wantRoot, tc.wantMode)
 		}

@@ -2,7 +2,7 @@ package install
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -57,29 +57,41 @@ func (i *Installer) CheckUninstall(ctx context.Context) error {
 
 // checkRemaining is [Installer.CheckSteps] for completing or reverting an interrupted run.
 func (i *Installer) checkRemaining(ctx context.Context, revert bool) error {
+	steps, err := i.remaining(revert)
+	if err != nil {
+		return err
+	}
+	return i.checkAndNote(ctx, steps)
+}
+
+// remaining returns the steps that complete or revert an interrupted run, and none if there is no such run.
+func (i *Installer) remaining(revert bool) ([]transaction.Step, error) {
 	in := i.installer()
 	t, err := transaction.Resume(in.Place, in.Tell)
 	if err != nil || t == nil {
-		return err
+		return nil, err
 	}
 	steps := t.Remaining(revert)
-	checker := *i
-	checker.cfg = withPendingRoots(i.cfg, steps)
-	notes, err := checker.CheckSteps(ctx, steps)
-	for _, note := range notes {
-		in.Tell("Note: " + note + ".")
-	}
-	return errors.Join(err, t.Close())
+	return steps, t.Close()
 }
 
-// withPendingRoots gives a configuration without roots the ones that steps are going to write, and their mode. A move that was
-// interrupted early has not written them yet, and they say which disk the next kubelet watches.
-func withPendingRoots(cfg config.Config, steps []transaction.Step) config.Config {
+// checkAndNote is [Installer.CheckSteps], and prints its notes.
+func (i *Installer) checkAndNote(ctx context.Context, steps []transaction.Step) error {
+	notes, err := i.CheckSteps(ctx, steps)
+	for _, note := range notes {
+		fmt.Fprintf(i.out, "Note: %s.\n", note)
+	}
+	return err
+}
+
+// withPendingRoots gives a configuration without roots the ones that steps are going to write to its file, and their mode. A move
+// that was interrupted early has not written them yet, and they say which disk the next kubelet watches.
+func withPendingRoots(cfg config.Config, configPath string, steps []transaction.Step) config.Config {
 	if cfg.Snapshotter.Enabled() {
 		return cfg
 	}
 	for _, s := range steps {
-		writesConfig := s.Edit != nil && s.Edit.Path == config.DefaultPath && s.Edit.After != nil
+		writesConfig := s.Edit != nil && filepath.Clean(s.Edit.Path) == filepath.Clean(configPath) && s.Edit.After != nil
 		if !writesConfig {
 			continue
 		}
