@@ -68,11 +68,7 @@ func (n Node) endFailure(ctx context.Context) error {
 			return err
 		}
 	}
-	err = os.Remove(path)
-	if errors.Is(err, os.ErrNotExist) { // a process beside this one was first
-		return nil
-	}
-	return err
+	return removeTree(ctx, path)
 }
 
 // forget is the command that deletes the databases, after which the layout is renewed like an empty disk.

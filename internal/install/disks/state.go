@@ -34,7 +34,8 @@ type Node struct {
 	// StartDependents starts what systemd has given up on while [Node.Attach] failed. After such a failure, each Attach that
 	// succeeds calls it, until it has succeeded once. It may be nil.
 	StartDependents func(context.Context) error
-	// Problem is the file that says why the last [Node.Attach] has failed. It has to be gone after a boot. Empty means [problemFile].
+	// Problem is the file that says why the last [Node.Attach] has failed. An empty file says that the disks are back, and the
+	// dependents are still to start. The file has to be gone after a boot. The default is [problemFile].
 	Problem string
 }
 
