@@ -172,6 +172,15 @@ func (n lifeNode) moveUnderPods(used, unused string) {
 	}
 }
 
+const (
+	// installJournal exists while an install is unfinished.
+	installJournal = "/var/lib/cleave/install/journal.json"
+	// skipThePlan reads an install's output from descriptor 3, up to where the steps begin.
+	skipThePlan = `while read -r line <&3 && [ "$line" != "Running these steps:" ]; do :; done`
+	// downloadsAreMoved succeeds if containerd's content store is on the second disk.
+	downloadsAreMoved = "test $(stat -c %d /var/lib/containerd/io.containerd.content.v1.content) = $(stat -c %d /disks/a)"
+)
+
 // killInstalls kills an install after each of its lines of progress, and the move itself at some moments.
 func (n lifeNode) killInstalls(used, unused string) {
 	must(n.t, n.Join(n.t.Context()))
@@ -194,13 +203,13 @@ func (n lifeNode) killInstalls(used, unused string) {
 	for done := false; !done; kills++ {
 		// Each run gets one step further. Every second one also takes the unit's commands with it.
 		out := n.out(fmt.Sprintf(`mkfifo /run/steps; %s >/run/steps 2>&1 & pid=$!; exec 3</run/steps; rm /run/steps
-			[ %d -gt 0 ] || while read -r line <&3 && [ "$line" != "Running these steps:" ]; do :; done
+			[ %d -gt 0 ] || %s
 			read -r line <&3; echo "$line"; read -r line <&3 || true; echo "$line"
 			case $line in *containerd*|copy*) sleep 0.$((RANDOM %% 4));; esac
 			kill -9 $pid 2>/dev/null || true; wait $pid || true
 			for i in 1 2 3 4 5 6 7 8 9 10; do
 				move=$(systemctl show -P ControlPID containerd); [ $move = 0 ] || { sleep 0.0$((RANDOM %% 10)); kill -9 $move || true; echo and the move; break; }; sleep 0.02
-			done`, command, kills))
+			done`, command, kills, skipThePlan))
 		n.t.Log("killed at:", strings.ReplaceAll(out, "\n", "; "))
 		if diff := cmp.Diff(programs, n.out("exec 2>&1; set +e; "+listPrograms)); diff != "" {
 			n.t.Errorf("the node's own programs have changed (-before +after):\n%s", diff)
@@ -213,7 +222,7 @@ func (n lifeNode) killInstalls(used, unused string) {
 		}
 		works("after a kill at " + out)
 		command = "cleave install --yes --resume"
-		done = n.out("test -e /var/lib/cleave/install/journal.json || echo done") != ""
+		done = n.out("test -e "+installJournal+" || echo done") != ""
 		if isSaid := strings.Contains(n.out("cleave"), "an install or uninstall is unfinished"); isSaid == done {
 			n.t.Errorf("the install is complete: %t; the verdict calls it unfinished: %t", done, isSaid)
 		}
@@ -223,16 +232,20 @@ func (n lifeNode) killInstalls(used, unused string) {
 	}
 	must(n.t, n.Reboot(n.t.Context()))
 	works("after a boot")
-	n.sh("test $(stat -c %d /var/lib/containerd/io.containerd.content.v1.content) = $(stat -c %d /disks/a)")
+	n.sh(downloadsAreMoved)
 }
 
 // resumeInOneGo kills an install before it has written the configuration. One process then has to do all the rest.
 func (n lifeNode) resumeInOneGo(ref string) {
 	must(n.t, n.Join(n.t.Context()))
 	n.start("old", ref, idle)
+	// The install prints each step before it takes it. So a full pipe holds it at the first step, with its journal written.
 	n.sh(`mkfifo /run/steps; cleave install ` + n.flags + ` --yes >/run/steps 2>&1 & pid=$!; exec 3</run/steps
-		while read -r line <&3 && [ "$line" != "Running these steps:" ]; do :; done
-		read -r line <&3; kill -9 $pid; wait $pid || true; test ! -e /etc/cleave/config.yaml`)
+		` + skipThePlan + `
+		printf %2000000s "" >/run/steps & filler=$!
+		until test -e ` + installJournal + `; do kill -0 $pid; sleep 0.05; done
+		kill -9 $pid $filler; wait $pid $filler || true
+		test ! -e /etc/cleave/config.yaml`)
 	if out := n.out("cleave install --yes --resume 2>&1"); strings.Contains(out, "could not check") {
 		n.t.Errorf("the install goes on without a look at the kubelet's thresholds:\n%s", out)
 	}
@@ -241,7 +254,7 @@ func (n lifeNode) resumeInOneGo(ref string) {
 	if harm := n.harmed("old"); len(harm) > 0 {
 		n.t.Errorf("the running pod is %v", harm)
 	}
-	n.sh("test $(stat -c %d /var/lib/containerd/io.containerd.content.v1.content) = $(stat -c %d /disks/a)")
+	n.sh(downloadsAreMoved)
 }
 
 // moveReleased begins with a node that release adbd1ce5 has split. That release puts only the layers on the second disk,
