@@ -38,7 +38,7 @@ func releaseChecks() []check {
 		{"test-oracle", "quick", nil, "the rules are the kubelet's"},
 		{"test-long", "long", nil, "released commands and data, all upgrades, and the guide Test split filesystems"},
 		{"test-release", "quick", nil, "the release's files, and go install"},
-		{"test-systemd-vm", "install", nil, "install, reboot, rollback, and the upgrade by apt"},
+		{"test-systemd-vm", "guest", nil, "install, reboot, rollback, and the upgrade by apt"},
 		{"test-runtimes", "node", nil, "older runtimes: a missing fact means do nothing"},
 		{"test-fills", "node", vars{"SEEDS": "20"}, "all is never called well while a pod can't write"},
 		{"test-prunes", "node", nil, "a prune harms no pod"},

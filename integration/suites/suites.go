@@ -103,7 +103,7 @@ func suites() []row {
 		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet|CRIO|LogicalVolumes)$"}},
 	}, {
 		name: "test-guest-cgroup-v2", about: "Owners and evictions on cgroup v2, from the host and from the chart's pod; user namespaces, nested containers",
-		takes: "7 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
+		takes: "13 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
 		steps: []step{goTest{name: "guest-cgroup-v2", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCgroupV2$", noRace: true}},
 	}, {
 		name: "test-guest-large", about: "On cgroup v2, cleave counts 200 000 files in each of its forms beside pods with little memory, and none is evicted",
@@ -126,7 +126,7 @@ func suites() []row {
 		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
 	}, {
 		name: "test-two-disks", about: "In a cluster by kubeadm, a second disk through its whole life, with cleave's three layouts and with a plain mount",
-		takes: "45 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
+		takes: "60 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
 		vars: []variable{{"CASES", ".*", "a pattern for the subtests of TestMove and TestDiskLife, such as 'running|losses'"}},
 		steps: []step{goTest{
 			name: "two-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", noRace: true,
